@@ -7,6 +7,7 @@ Connections between nodes trust only the cluster's own certificates, and don't u
 from __future__ import annotations
 
 import functools
+import hashlib
 import ssl
 from pathlib import Path
 
@@ -39,6 +40,11 @@ def new_context(*, verify: bool = True, authorities: Path | None = None) -> ssl.
     else:
         result.load_verify_locations(cafile=authorities)
     return result
+
+
+def fingerprint_of(certificate: bytes) -> str:
+    """Returns the SHA-256 fingerprint of a certificate in DER, as browsers show it."""
+    return hashlib.sha256(certificate).digest().hex(":").upper()
 
 
 @functools.lru_cache(maxsize=2)

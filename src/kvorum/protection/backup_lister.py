@@ -276,7 +276,12 @@ class BackupLister:
     async def problems(self) -> list[Problem]:
         """Returns the problems that the last listings show."""
         listed = {id: watch.volumes for id, watch in self._watches.items()}
-        return unpruned.find_problems(self._store, listed, time.time())
+        found, failed = unpruned.find_problems(self._store, listed, time.time()), {}
+        for id in listed:
+            with contextlib.suppress(KvorumError):  # the list of problems has a storage that can't be opened
+                if isinstance(kind := self._storages.get(id), BackupStorage):
+                    failed[id] = await kind.failed_reclaims()
+        return found + unpruned.space_problems(self._store.node, failed)
 
     async def _beside(self, watch: _Watch) -> tuple[str, ...]:
         own, neighbours = watch.entry, []

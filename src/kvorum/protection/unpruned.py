@@ -12,6 +12,7 @@ from kvorum.store import Store
 CHECK = "unpruned-backups"
 _AHEAD_S = 3600
 _NAMED = 5
+_FAILED_RECLAIMS = 3
 
 BACKUP_FROM_FUTURE = ProblemType(
     "backup-from-future",
@@ -45,6 +46,24 @@ BACKUPS_WITHOUT_JOB = ProblemType(
     note="They are of a removed job, or lack a record. The latter are listed once the guest has one with a "
     "record there.",
 )
+BACKUP_SPACE_NOT_FREED = ProblemType(
+    "backup-space-not-freed",
+    Severity.WARNING,
+    values="node storage",
+    message="Node {node} keeps failing to free the space of removed backups on storage '{storage}'.",
+    remedy="The log of the last backup job says why. For damage, run: pvesm repair {storage}",
+    view=View(datacenter="backups"),
+    manual="restic.md",
+)
+
+
+def space_problems(node: str, failed_reclaims: Mapping[str, int]) -> list[Problem]:
+    """Returns a problem for each storage that fills up with removed backups."""
+    return [
+        BACKUP_SPACE_NOT_FREED.at(Object.node(node), node=node, storage=storage)
+        for storage, count in failed_reclaims.items()
+        if count >= _FAILED_RECLAIMS
+    ]
 
 
 def find_problems(store: Store, listed: Mapping[str, Sequence[Volume]], now: float) -> list[Problem]:

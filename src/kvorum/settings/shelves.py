@@ -30,7 +30,8 @@ from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.kinds.pbs.catalog import MANIFEST, Row
 from kvorum.storage.kinds.pbs.server import Action, Client, Server
 from kvorum.storage.kinds.pbs.storage import PbsStorage
-from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S, ListingIncomplete, RepositoryLocked
+from kvorum.storage.kinds.restic.failures import ListingIncomplete, RepositoryLocked
+from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S
 from kvorum.storage.kinds.restic.storage import ResticStorage
 
 T = TypeVar("T")

@@ -20,6 +20,7 @@ from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.restic import reader, storage
 from kvorum.storage.kinds.restic.address import address_error
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
+from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.model import Verification
 from kvorum.storage.passwords import drop_passwords, password_of, put_password
 
@@ -140,9 +141,9 @@ async def test_notes_protection_and_tests_are_kept_in_the_repository(world, kind
 async def test_a_stale_lock_is_removed_without_a_signal_to_the_new_owner_of_its_pid(kind, tmp_path):
     with subprocess.Popen(["cat"], stdin=subprocess.PIPE) as other:
         stale = lock(tmp_path / "vault", exclusive=True, pid=other.pid)
-        kind.repository.remove_stale_locks()
+        remove_stale_locks(kind.repository)
     assert other.returncode == 0
-    kind.repository.remove_stale_locks()
+    remove_stale_locks(kind.repository)
     assert not stale.exists()
 
 
@@ -158,7 +159,7 @@ async def test_the_server_gets_the_login_and_no_error_shows_it(world, monkeypatc
         threading.Thread(target=server.serve_forever, args=(0.01,)).start()
         login = {"username": "anna", "server-password": "t0p@/:"}
         try:
-            with pytest.raises(StorageError, match="401") as raised:
+            with pytest.raises(StorageError, match="refuses the login of 'anna'") as raised:
                 await add(world, f"rest:http://127.0.0.1:{server.server_port}/a", **login)
         finally:
             server.shutdown()
@@ -186,7 +187,7 @@ async def test_a_silent_server_is_reported_and_ends_the_work_on_it(world, monkey
     ("script", "cause"),
     [
         (
-            "echo 'Stat(<config/0>) returned error, retrying after 1s: no bucket'; sleep 60",
+            "echo 'Stat(<config/0>) returned error, retrying after 1s: no bucket'; exec sleep 60",
             "'vault': no bucket",
         ),
         ("echo 'Fatal: unable to start the sftp session, error: EOF'; exit 1", "without a question"),
@@ -198,4 +199,4 @@ async def test_a_failed_connection_names_its_cause(world, tmp_path, monkeypatch,
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
     monkeypatch.setattr(storage, "CONNECT_DEADLINE_S", 2)
     with pytest.raises(StorageError, match=cause):
-        await add(world, tmp_path / "vault")
+        await add(world, "sftp:me@127.0.0.1:/vault")

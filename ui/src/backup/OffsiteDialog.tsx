@@ -12,7 +12,15 @@ import { isComplete, NEW_PLACE, printOffsite, serverOf, SERVERS } from "./offsit
 import type { OffsiteForm, Server } from "./offsite";
 import { RetentionFields } from "./RetentionFields";
 
-const FIELDS = ["storage", "repository", "username", "server-password", "password", "prune-backups"];
+const FIELDS = [
+  "storage",
+  "repository",
+  "username",
+  "server-password",
+  "fingerprint",
+  "password",
+  "prune-backups",
+];
 
 /** `jobs` describes the jobs that get the place. */
 export function OffsiteDialog({ jobs, onClose }: { jobs: readonly string[]; onClose: () => void }) {
@@ -98,6 +106,16 @@ function NewStorage({ form, errors, set }: Props) {
             error={errors["server-password"]}
           />
         </div>
+      )}
+      {login && (
+        <Field
+          id="fingerprint"
+          label={o.fingerprint}
+          value={form.fingerprint}
+          onChange={(fingerprint) => set({ fingerprint })}
+          hint={o.fingerprintHint}
+          error={errors.fingerprint}
+        />
       )}
       <Field
         id="password"

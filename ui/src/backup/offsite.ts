@@ -13,6 +13,7 @@ export interface OffsiteForm {
   address: string;
   username: string;
   serverPassword: string;
+  fingerprint: string;
   password: string;
   repeated: string;
   isAppendOnly: boolean;
@@ -25,6 +26,7 @@ export const NEW_PLACE: OffsiteForm = {
   address: "",
   username: "",
   serverPassword: "",
+  fingerprint: "",
   password: "",
   repeated: "",
   isAppendOnly: false,
@@ -55,6 +57,7 @@ export function printOffsite(form: OffsiteForm): Parameters {
     storage: form.storage,
     repository: repositoryOf(form),
     ...(form.server !== "sftp" && form.username !== "" ? login : {}),
+    ...(form.server !== "sftp" && form.fingerprint !== "" ? { fingerprint: form.fingerprint } : {}),
     password: form.password,
     ...(form.isAppendOnly
       ? { "append-only": 1 }

@@ -91,6 +91,9 @@ export const deBackupJobs: Shape<typeof enBackupJobs> = {
         "Diesen Storage gibt es schon; er wird unverändert verwendet. Ein neuer braucht einen anderen Namen.",
       server: "Server",
       address: "Adresse",
+      fingerprint: "Fingerabdruck",
+      fingerprintHint:
+        "Nur bei einem selbst signierten Zertifikat. Ein Versuch ohne ihn zeigt den des Servers.",
       servers: {
         s3: {
           name: "S3",

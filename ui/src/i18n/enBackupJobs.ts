@@ -87,6 +87,8 @@ export const enBackupJobs = {
       exists: "This storage exists, and is used as it is. For a new one, choose another name.",
       server: "Server",
       address: "Address",
+      fingerprint: "Fingerprint",
+      fingerprintHint: "Only for a self-signed certificate. An attempt without it shows the server's.",
       servers: {
         s3: {
           name: "S3",

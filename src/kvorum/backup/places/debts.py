@@ -392,7 +392,7 @@ class Twins:
                 with self._storages.volumes.backup_readers.reading(debt.volume, is_busy=False):
                     original = await self._storages.of(volume).details(listed)
                     await self._reach.copier.copy(original, debt.options, place, log)
-                log.line(task_lines.result(f"the backup is also on {place}, and has been checked"))
+                log.line(task_lines.result(f"the backup is also on {place}; what was sent has been checked"))
         except DamagedSource as error:
             owed.damage = str(error)
             log.warn(f"{place} does not get the backup: {error}; back the guest up again")

@@ -9,10 +9,13 @@ import contextlib
 import errno
 import os
 import socket
-import tempfile
+import threading
 import time
-from collections.abc import Iterator
+from collections import deque
+from collections.abc import Callable, Iterator
+from functools import partial
 from pathlib import Path
+from typing import TypeVar
 
 from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.pieces import data_bytes
@@ -23,16 +26,22 @@ from kvorum.backup.worker.archives import SendReport
 from kvorum.backup.worker.jobs import Content, Notice
 from kvorum.backup.worker.pieced import PiecedBackup
 from kvorum.core.errors import KvorumError
-from kvorum.core.programs import BlockingProcess
-from kvorum.storage.kinds.restic.repository import (
-    ENDING,
-    LOCK_RETRY_S,
-    LOCK_WAIT_S,
-    Repository,
+from kvorum.core.programs import PIPE, BlockingProcess, run_blocking
+from kvorum.storage.errors import StorageError
+from kvorum.storage.kinds.restic import line
+from kvorum.storage.kinds.restic.failures import (
+    Damaged,
+    LineDown,
     RepositoryLocked,
     ResticError,
-    Snapshot,
+    has_lost_ssh,
 )
+from kvorum.storage.kinds.restic.locks import remove_stale_locks
+from kvorum.storage.kinds.restic.repository import ENDING, LOCK_RETRY_S, LOCK_WAIT_S, Repository, Snapshot
+
+T = TypeVar("T")
+_MOUNTS_FOR_A_FILE = 3
+_MOUNT_ENDED = (errno.ENOTCONN, errno.ECONNABORTED)
 
 
 def inspect_backup(snapshot: Snapshot) -> Content:
@@ -47,26 +56,75 @@ def inspect_backup(snapshot: Snapshot) -> Content:
 
 def manifest_of(snapshot: Snapshot) -> Manifest:
     """Reads a backup's manifest with ``restic dump``, which needs no mount. Raises ``KvorumError``."""
-    text = snapshot.repository.run("dump", "--no-lock", snapshot.id, f"/{manifest.FILE}")
-    return manifest.parse(text, str(snapshot))
+    return manifest.parse(snapshot.repository.read_file(snapshot.id, manifest.FILE), str(snapshot))
 
 
 def sums_of(snapshot: Snapshot, backup: Manifest) -> Sums:
     """Reads a backup's checksums like ``manifest_of``. None is known if that fails."""
     try:
-        return Sums.parse(
-            backup.sizes, snapshot.repository.run("dump", "--no-lock", snapshot.id, f"/{sums.FILE}")
-        )
+        return Sums.parse(backup.sizes, snapshot.repository.read_file(snapshot.id, sums.FILE))
     except KvorumError:
         return Sums(backup.sizes)
+
+
+def patiently(work: Callable[[], T], report: SendReport) -> T:
+    """Returns the result of ``work``, which is repeated while the line is down. The task's log says so."""
+    return line.patiently(work, lambda text: report(Notice(text=text)))
+
+
+class _Mount:
+    """The ``restic mount`` of a repository. Several threads may use it."""
+
+    def __init__(self, repository: Repository, report: SendReport) -> None:
+        self.folder = mount_point(repository)
+        self._repository, self._report = repository, report
+        self._stack, self._lock, self._number = contextlib.ExitStack(), threading.Lock(), 0
+
+    @property
+    def number(self) -> int:
+        """Counts the mounts. This waits while one begins."""
+        with self._lock:
+            return self._number
+
+    def renew(self, number: int) -> None:
+        """Mount the repository anew, unless another thread has replaced the mount ``number``."""
+        with self._lock:
+            if number != self._number:
+                return
+            if number:
+                self._report(Notice(text=f"connecting to storage '{self._repository.storage}' again"))
+                self.close()
+            patiently(self._begin, self._report)
+            self._number += 1
+
+    def _begin(self) -> None:
+        repository, lock_wait = self._repository, LockWait(self._repository, self._report)
+        # Without --no-lock, restic would try for minutes to lock a repository in a read-only directory.
+        is_read_only = repository.directory is not None and not os.access(repository.directory, os.W_OK)
+        options = ("--no-lock",) if is_read_only else ()
+        while True:
+            try:
+                self._stack.enter_context(_mounted(repository, self.folder, *options))
+            except RepositoryLocked as error:
+                lock_wait.wait(error)
+                continue
+            except LineDown:
+                raise
+            except ResticError:  # a full repository has no space for a lock file
+                self._stack.enter_context(_mounted(repository, self.folder, "--no-lock"))
+            return
+
+    def close(self) -> None:
+        """End restic."""
+        self._stack.close()
 
 
 class MountedBackup(PiecedBackup):
     """A backup that is mounted with ``restic mount``. Its methods raise ``BackupError``."""
 
-    def __init__(self, snapshot: Snapshot, folder: Path) -> None:
-        self._snapshot = snapshot
-        self._folder = folder
+    def __init__(self, snapshot: Snapshot, mount: _Mount, report: SendReport) -> None:
+        self._snapshot, self._mount, self._report = snapshot, mount, report
+        self._folder = mount.folder / "ids" / snapshot.id[:8]
         self.manifest = manifest.parse(self._read_file(manifest.FILE), str(snapshot))
         self.sizes = self.manifest.sizes
 
@@ -84,7 +142,7 @@ class MountedBackup(PiecedBackup):
         return self.read(self.manifest.piece(device, number))
 
     def packed_sums(self) -> bytes:
-        with contextlib.suppress(BackupError):  # the pieces are whole without them
+        with contextlib.suppress(BackupError, OSError):  # the pieces are whole without them
             if (self._folder / sums.FILE).exists():
                 return Sums.parse(self.sizes, self._read_file(sums.FILE, Sums(self.sizes).file_bytes)).pack()
         return b""
@@ -101,19 +159,24 @@ class MountedBackup(PiecedBackup):
         return error
 
     def _read_file(self, path: str, max_bytes: int = -1) -> bytes:
-        """A failed read counts as damage only if it fails again while the repository answers."""
-        with contextlib.suppress(OSError):
-            return self._read_once(path, max_bytes)
+        """The mount gives one error for all causes, so a new restic process says whether it was damage."""
+        snapshot = self._snapshot
         try:
-            self._snapshot.repository.run("cat", "snapshot", "--no-lock", self._snapshot.id)
-        except KvorumError as error:
-            raise BackupError(f"can't read '{self._snapshot}': {error}") from None
-        try:
-            return self._read_once(path, max_bytes)
-        except OSError as error:
-            if error.errno == errno.ENOTCONN:
-                raise BackupError(f"can't read '{self._snapshot}', because restic has ended") from None
-            raise self.damage_error(path, str(error.strerror)) from None
+            for _ in range(_MOUNTS_FOR_A_FILE):
+                number = self._mount.number
+                try:
+                    return self._read_once(path, max_bytes)
+                except OSError as error:
+                    if error.errno not in _MOUNT_ENDED and number == self._mount.number:
+                        break
+                self._mount.renew(number)
+            data = patiently(partial(snapshot.repository.read_file, snapshot.id, path), self._report)
+            self._mount.renew(number)
+        except Damaged as error:
+            raise self.damage_error(path, error.reason) from None
+        except StorageError as error:
+            raise BackupError(f"can't read '{snapshot}': {error}") from None
+        return data
 
     def _read_once(self, path: str, max_bytes: int) -> bytes:
         file = self._folder / path
@@ -127,22 +190,9 @@ class MountedBackup(PiecedBackup):
 @contextlib.contextmanager
 def opened(snapshot: Snapshot, report: SendReport) -> Iterator[MountedBackup]:
     """Mount a backup while the context is open. Raises ``KvorumError``."""
-    repository = snapshot.repository
-    mount_dir, lock_wait = mount_point(repository), LockWait(repository, report)
-    # Without --no-lock, restic would try for minutes to lock a repository in a read-only directory.
-    is_read_only = repository.directory is not None and not os.access(repository.directory, os.W_OK)
-    options = ("--no-lock",) if is_read_only else ()
-    with contextlib.ExitStack() as stack:
-        while True:
-            try:
-                stack.enter_context(_mounted(repository, mount_dir, *options))
-            except RepositoryLocked as error:
-                lock_wait.wait(error)
-                continue
-            except ResticError:  # a full repository has no space for a lock file
-                stack.enter_context(_mounted(repository, mount_dir, "--no-lock"))
-            break
-        yield MountedBackup(snapshot, mount_dir / "ids" / snapshot.id[:8])
+    with contextlib.closing(_Mount(snapshot.repository, report)) as mount:
+        mount.renew(0)
+        yield MountedBackup(snapshot, mount, report)
 
 
 def mount_point(repository: Repository) -> Path:
@@ -180,16 +230,30 @@ class LockWait:
             )
         time.sleep(min(self._tries, LOCK_RETRY_S))
         self._tries += 1
-        self._repository.remove_stale_locks()
+        remove_stale_locks(self._repository)
 
 
 @contextlib.contextmanager
 def _mounted(repository: Repository, mount_dir: Path, *options: str) -> Iterator[None]:
-    with tempfile.TemporaryFile() as errors:
-        command, env = ["restic", "mount", *options, str(mount_dir)], repository.environment()
-        with BlockingProcess(command, env=env, stderr=errors, ending=ENDING, shares_group=True) as restic:
-            if not any(line.startswith(b"Now serving") for line in restic.stdout):
-                restic.wait()
-                errors.seek(max(0, errors.seek(0, os.SEEK_END) - (64 << 10)))
-                raise repository.error(errors.read().decode(errors="replace"))
+    command, env = repository.command("mount", *options, str(mount_dir)), repository.environment()
+    restic = BlockingProcess(command, env=env, stderr=PIPE, ending=ENDING, shares_group=True)
+    errors = deque[str](maxlen=20)
+
+    def watch() -> None:
+        with contextlib.suppress(ValueError):  # the pipe is closed
+            for text in restic.stderr:
+                errors.append(text.decode(errors="replace"))
+                if has_lost_ssh(errors[-1]):
+                    restic.kill()
+
+    watcher = threading.Thread(target=watch, daemon=True)
+    watcher.start()
+    try:
+        with restic:
+            if not any(text.startswith(b"Now serving") for text in restic.stdout):
+                watcher.join()
+                raise repository.error("".join(errors))
             yield
+    finally:
+        # restic can't unmount while files are open, or if it was killed.
+        run_blocking(["umount", "--lazy", mount_dir], None)

@@ -36,14 +36,9 @@ from kvorum.blocks.nbd import NbdClient
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_end
 from kvorum.core.programs import PIPE, Process
-from kvorum.storage.kinds.restic.catalog import part_tags
-from kvorum.storage.kinds.restic.repository import (
-    ENDING,
-    Repository,
-    RepositoryLocked,
-    Snapshot,
-    is_failed_upload,
-)
+from kvorum.storage.kinds.restic.catalog import ids_of, part_tags
+from kvorum.storage.kinds.restic.failures import RepositoryLocked, has_lost_ssh, is_failed_upload
+from kvorum.storage.kinds.restic.repository import ENDING, Repository, Snapshot
 
 _MOST_PARTS = 20
 """Each part of a copy makes restic look at all pieces once more."""
@@ -149,8 +144,9 @@ class _Saving:
         self, manifest: Manifest, sums: Sums, parent: _Stored | None, tags: list[str], *, is_last: bool
     ) -> _Stored:
         """Write one snapshot and check it. ``sums`` gets the checksums of the pieces that are read."""
-        job, source = replace(self._job, tags=tags), _Source(manifest, self._clients, self._pace, sums)
-        summary = asyncio.run(_upload(job, source, parent.id if parent else "", self._report))
+        job = replace(self._job, tags=tags)
+        source = _Source(manifest, self._clients, self._pace, sums, may_repeat=bool(job.repository.server))
+        summary = _upload_patiently(job, source, parent.id if parent else "", self._report)
         self._added += summary.data_added_packed or summary.data_added
         stored = _Stored(summary.snapshot_id, manifest, source.stored_sums())
         pieces = checks.new_pieces(manifest, sums, self._checked)
@@ -199,11 +195,22 @@ class _Source:
     Each disk is split into pieces. restic sees each piece as one file.
 
     During a backup, QEMU saves a block's old data to a scratch file before the guest overwrites the block. To
-    avoid needless copies, this class tells QEMU which pieces the backup no longer needs.
+    avoid needless copies, this class tells QEMU which pieces the backup no longer needs. With
+    ``may_repeat``, it needs them all until the end, because restic begins anew after a lost connection.
     """
 
-    def __init__(self, manifest: Manifest, clients: Mapping[str, NbdClient], pace: Pace, sums: Sums) -> None:
+    def __init__(
+        self,
+        manifest: Manifest,
+        clients: Mapping[str, NbdClient],
+        pace: Pace,
+        sums: Sums,
+        *,
+        may_repeat: bool,
+    ) -> None:
         self.manifest = manifest
+        self._may_repeat = may_repeat
+        self._fetched = {device: bytearray(len(disk.generations)) for device, disk in manifest.disks.items()}
         self._clients = clients
         self._pace = pace
         self._sums = sums
@@ -217,14 +224,13 @@ class _Source:
                 start = end
 
     def fetch(self, piece: Piece) -> bytes:
-        """Read a piece from its disk. Raises ``NbdError``.
-
-        Each piece can be fetched only once. QEMU preserves a piece's data as it was when the backup began,
-        and this method tells QEMU to discard that data.
-        """
+        """Read a piece from its disk. Raises ``NbdError``."""
         data = self._read(piece)
-        self._clients[piece.device].forget(piece.offset, piece.size)
-        self._pace.step(piece.size, 0)
+        if not self._may_repeat:
+            self._clients[piece.device].forget(piece.offset, piece.size)
+        if not self._fetched[piece.device][piece.number]:
+            self._fetched[piece.device][piece.number] = True
+            self._pace.step(piece.size, 0)
         return data
 
     def _read(self, piece: Piece) -> bytes:
@@ -253,11 +259,25 @@ def _stored(job: Save, id: str, report: SendReport) -> _Stored | None:
         return None
     snapshot = Snapshot(repository=job.repository, id=id, volume=id[:8])
     try:
-        manifest = reading.manifest_of(snapshot)
+        manifest = reading.patiently(lambda: reading.manifest_of(snapshot), report)
     except KvorumError as error:
         report(Notice(text=f"reading the whole disks, because the last backup can't be used: {error}"))
         return None
     return _Stored(id, manifest, reading.sums_of(snapshot, manifest))
+
+
+def _upload_patiently(job: Save, source: _Source, parent: str, report: SendReport) -> _Summary:
+    """A further try sends only the data that the repository's index does not list yet."""
+    tries = itertools.count()
+
+    def upload() -> _Summary:
+        # The line may have dropped just after the snapshot was saved. A second one would be a second backup.
+        listing = ("snapshots", "--json", "--no-lock", "--tag", ",".join(job.tags))
+        if next(tries) and (saved := ids_of(job.repository.run(*listing))):
+            return _Summary(min(saved), data_added=0, warned=True)
+        return asyncio.run(_upload(job, source, parent, report))
+
+    return reading.patiently(upload, report)
 
 
 async def _upload(job: Save, source: _Source, parent: str, report: SendReport) -> _Summary:
@@ -281,7 +301,8 @@ async def _run_restic(job: Save, files: BackupFiles, mount_dir: Path, parent: st
         # ``env`` changes into the FUSE mount. With ``cwd=``, Python would block until the child's chdir is
         # done, and so could not answer the FUSE requests of that chdir.
         "env", f"--chdir={mount_dir}",
-        "restic", "backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime", *parent_options,
+        *job.repository.command("backup", "--json", "--quiet", "--ignore-inode", "--ignore-ctime"),
+        *parent_options,
         "--tag", ",".join(job.tags), *at, ".",
     )  # fmt: skip
     env = {**job.repository.environment(), "GOMAXPROCS": str(max(job.threads, 2))}
@@ -308,5 +329,7 @@ async def _outputs(restic: Process, repository: Repository, files: BackupFiles) 
         errors.append(line.decode(errors="replace"))
         if is_failed_upload(errors[-1]):
             files.fail(repository.error(errors[-1]))
+        elif has_lost_ssh(errors[-1]):
+            restic.kill()
     await restic.wait()
     return await output, "".join(errors)

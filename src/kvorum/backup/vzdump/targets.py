@@ -199,6 +199,8 @@ class _Repository(Target):
             notes=notes or None, protected=self.options.protected or None, made=self.made,
         )  # fmt: skip
         await self.kind.complete(self.volume, record)
+        if warning := self.kind.take_warning():
+            log.warn(warning)
 
     async def failed(self, point: str, error: KvorumError, log: TaskLog) -> None:
         """Reclaim space if the repository is full, and record any damage that the check has found.

@@ -24,7 +24,15 @@ from kvorum.protection.setup.steps import Steps
 from kvorum.storage import Storages, prune
 
 RETENTION = "keep-daily=7,keep-weekly=4,keep-monthly=12"
-_NEW_ONLY = ("repository", "username", "server_password", "password", "prune_backups", "append_only")
+_NEW_ONLY = (
+    "repository",
+    "username",
+    "server_password",
+    "fingerprint",
+    "password",
+    "prune_backups",
+    "append_only",
+)
 
 
 class OffsiteParameters(Parameters):
@@ -35,6 +43,9 @@ class OffsiteParameters(Parameters):
     username: str | None = Field(None, description="The access key for S3, or the user at a REST server.")
     server_password: str | None = Field(
         None, alias="server-password", description="The secret key for S3, or the password at a REST server."
+    )
+    fingerprint: str | None = Field(
+        None, description="The SHA-256 fingerprint of the server's certificate, if it is self-signed."
     )
     password: str | None = Field(
         None, description="The password that encrypts the backups there. Keep a copy outside the cluster."

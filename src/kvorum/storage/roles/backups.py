@@ -41,6 +41,10 @@ class Backups(StorageKind):
         This method may take a long time. When removing several backups, call it only once, at the end.
         """
 
+    async def failed_reclaims(self) -> int:
+        """Returns how often in a row ``reclaim`` has failed on this node."""
+        return 0
+
 
 async def reclaim(kind: StorageKind, log: Callable[[str], None]) -> None:
     """Like ``Backups.reclaim``, for any storage."""

@@ -6,7 +6,6 @@ A file's path is ``DATASTORE/FOLDER/NAME``.
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import http.client
 import re
 import ssl
@@ -39,11 +38,6 @@ class _OtherCertificate(OSError):
     """The certificate is not the pinned one. The argument is its fingerprint."""
 
 
-def fingerprint_of(certificate: bytes) -> str:
-    """Returns the SHA-256 fingerprint of a certificate in DER, as browsers show it."""
-    return hashlib.sha256(certificate).digest().hex(":").upper()
-
-
 @dataclass(frozen=True, slots=True)
 class Address:
     """Where a host is, and how to recognize it. A ``fingerprint`` replaces the check of the issuer."""
@@ -67,7 +61,7 @@ class Address:
         class CheckedSocket(ssl.SSLSocket):
             def do_handshake(self, *arguments: Any) -> None:
                 super().do_handshake(*arguments)
-                actual = fingerprint_of(self.getpeercert(binary_form=True) or b"")
+                actual = outgoing_tls.fingerprint_of(self.getpeercert(binary_form=True) or b"")
                 if pinned and actual.replace(":", "") != pinned:
                     raise _OtherCertificate(actual)
 
@@ -105,7 +99,7 @@ class Address:
             text = ssl.get_server_certificate((self.server, self.port), timeout=TIMEOUT_S)
         except OSError:
             return "set 'fingerprint' to the SHA-256 fingerprint on the host's console"
-        actual = fingerprint_of(ssl.PEM_cert_to_DER_cert(text))
+        actual = outgoing_tls.fingerprint_of(ssl.PEM_cert_to_DER_cert(text))
         return f"if the host's console shows the fingerprint {actual}, set 'fingerprint' to it"
 
 

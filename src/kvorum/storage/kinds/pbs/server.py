@@ -6,7 +6,6 @@ The server's certificate is checked before anything is sent.
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import http.client
 import io
 import json
@@ -338,7 +337,7 @@ def _connect(server: Server) -> ssl.SSLSocket:
         connection = _handshake(server, outgoing_tls.context(verify=False))
     except (OSError, UnicodeError) as error:
         raise server.lost(error) from None
-    found = hashlib.sha256(connection.getpeercert(binary_form=True) or b"").digest().hex(":")
+    found = outgoing_tls.fingerprint_of(connection.getpeercert(binary_form=True) or b"").lower()
     if found == server.fingerprint.lower():
         return connection
     connection.close()

@@ -20,12 +20,12 @@ import msgspec
 
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.restic.catalog import Catalog, catalog_of, ids_of, rows_of
-from kvorum.storage.kinds.restic.repository import Repository, ResticError
+from kvorum.storage.kinds.restic.failures import BROKEN_OFF, LineDown, ResticError
+from kvorum.storage.kinds.restic.repository import Repository
 
 CHECK_EVERY_S = 300.0
 RETRY_EVERY_S = 30.0
 DEADLINE_S = 60.0
-_BROKEN_OFF = ("could not load snapshots", "connection lost", "ssh command exited")
 
 
 class CatalogReader:
@@ -35,6 +35,8 @@ class CatalogReader:
         self.repository = repository
         self.creating = asyncio.Lock()
         """Held while the repository is created. A backup and a copy may both be its first."""
+        self.was_wiped = False
+        """Whether the repository was created again, and no backup's log has said so yet."""
         self._lock = threading.Lock()
         self._read_started_at = -math.inf
         self._result: Catalog | StorageError | None = None
@@ -118,7 +120,7 @@ def _snapshots(
     arguments = ("snapshots", "--json", "--no-lock", *options)
     text, warnings = repository.run_with_warnings(*arguments, deadline_s=DEADLINE_S)
     for line in warnings:
-        if any(phrase in line for phrase in _BROKEN_OFF):
+        if any(phrase in line for phrase in BROKEN_OFF):
             raise _broken_off(repository, line)
     return text, warnings
 
@@ -133,7 +135,7 @@ def is_intact(path: Path) -> bool:
 
 
 def _broken_off(repository: Repository, warning: str) -> ResticError:
-    return ResticError(
+    return (ResticError if repository.directory else LineDown)(
         f"storage '{repository.storage}': restic could not list all backups: {warning}; check "
         f"'{repository.address}'"
     )

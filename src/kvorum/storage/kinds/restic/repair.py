@@ -14,8 +14,10 @@ from kvorum.core import durable
 from kvorum.core.reconciler import until
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.restic.catalog import set_aside_tag
+from kvorum.storage.kinds.restic.failures import RepositoryLocked, ResticError
+from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.reader import is_intact, read_catalog
-from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S, Repository, RepositoryLocked, ResticError
+from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S, Repository
 
 _DAMAGED_PACK = re.compile(r"\b(?:pack|want) ([0-9a-f]{8,64})\b(?!: not referenced| contained in several)")
 _HAS_ERRORS = "repository contains errors"
@@ -40,6 +42,9 @@ async def repair(storage: Repairable, log: Callable[[str], None]) -> str:
 
     The files are kept in a folder that ``log`` names. Raises ``StorageError``.
     """
+    if (directory := storage.repository.directory) is not None:
+        for name in await asyncio.to_thread(_set_keys_aside, directory):
+            log(f"keys/{name} was damaged, and is kept in '{directory / _KEPT}'")
     await _rebuild_when_unlocked(storage.repository, log)
     count = await _set_snapshots_aside(storage, log)
     found = await _repair_data(storage.repository, log)
@@ -47,6 +52,15 @@ async def repair(storage: Repairable, log: Callable[[str], None]) -> str:
         return found or "the repository has no damage"
     held = "backups that they may belong to stay until you delete them"
     return f"{count} unreadable records are set aside, and the {held}; {found or 'all data is intact'}"
+
+
+def _set_keys_aside(repository: Path) -> list[str]:
+    """Move damaged key files away, because restic may stop at one. Returns their names. This call blocks."""
+    keys = {file: is_intact(file) for file in repository.glob("keys/*")}
+    damaged = [file for file in keys if not keys[file]] if any(keys.values()) else []
+    if damaged:
+        _move(damaged, repository / _KEPT)
+    return [file.name for file in damaged]
 
 
 async def _set_snapshots_aside(storage: Repairable, log: Callable[[str], None]) -> int:
@@ -126,7 +140,7 @@ async def _rebuild_when_unlocked(repository: Repository, log: Callable[[str], No
     """The repair needs the repository for itself, so it waits for a backup or a restore to end."""
 
     async def is_rebuilt() -> bool:
-        await asyncio.to_thread(repository.remove_stale_locks)
+        await asyncio.to_thread(remove_stale_locks, repository)
         try:
             await rebuild_index(repository, log)
         except RepositoryLocked:

@@ -1,20 +1,10 @@
-"""Runs restic on one repository, and explains its errors. Works with restic 0.14 and newer.
-
-StorageError
-└── ResticError
-    ├── RepositoryMissing   there is no repository at the address
-    ├── DataMissing         restic refuses to prune, because snapshots need data that is lost
-    ├── ListingIncomplete   nothing is deleted, because some snapshots can't be read
-    └── RepositoryLocked    another restic process has locked the repository
-"""
+"""Runs restic on one repository, and explains its errors. Works with restic 0.14 and newer."""
 
 from __future__ import annotations
 
-import datetime
 import os
-import re
 import signal
-import socket
+import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from pathlib import Path
@@ -24,10 +14,19 @@ import msgspec
 
 from kvorum.core.connection_errors import login_secrets, without_secrets
 from kvorum.core.programs import STDOUT, Ending, Process, Result
-from kvorum.storage.errors import StorageError
 from kvorum.storage.host import programs
 from kvorum.storage.host.programs import ProgramFailed, ProgramTimedOut
-from kvorum.storage.kinds.restic import own_password
+from kvorum.storage.kinds.restic import failures, line, own_password
+from kvorum.storage.kinds.restic.address import Server, server_of
+from kvorum.storage.kinds.restic.failures import (
+    Damaged,
+    DataMissing,
+    LineDown,
+    ListingIncomplete,
+    RepositoryLocked,
+    RepositoryMissing,
+    ResticError,
+)
 
 DEADLINE_S = 120.0
 ENDING = Ending(signal.SIGINT, 10.0)
@@ -35,38 +34,9 @@ ENDING = Ending(signal.SIGINT, 10.0)
 LOCK_WAIT_S = 3600.0
 """How long a backup waits for a locked repository. A lock left by a dead node expires within this time."""
 LOCK_RETRY_S = 10.0
-_LOCK_EXPIRES = datetime.timedelta(minutes=30)
+_TRIES = 3
+"""How often a short command begins anew at once, if its connection drops."""
 _MISSING_PHRASES = ("does not exist", "no such file or directory")
-
-
-class ResticError(StorageError):
-    """restic failed. The message names the storage."""
-
-
-class RepositoryMissing(ResticError):
-    """There is no repository at the address."""
-
-
-class DataMissing(ResticError):
-    """Some snapshots need data that the repository has lost, so restic frees no space."""
-
-
-class ListingIncomplete(ResticError):
-    """Some snapshots can't be read. They may be the record or the pin of any backup, so all stays."""
-
-
-class RepositoryLocked(ResticError):
-    """The command can't run, because another restic process has locked the repository."""
-
-
-class _Lock(msgspec.Struct):
-    time: datetime.datetime
-    hostname: str = ""
-    pid: int = 0
-
-
-class _Message(msgspec.Struct):
-    message: str
 
 
 class Repository(msgspec.Struct, frozen=True, kw_only=True):
@@ -81,6 +51,10 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     """Empty if the repository's folder has the password (``own_password``)."""
     username: str = ""
     server_password: str = ""
+    fingerprint: str = ""
+    """The fingerprint that the server's certificate must have, whoever has signed it."""
+    connect_s: int = 30
+    """How long the server may take to accept a connection."""
     folder: str
     """A local directory for restic's cache and for the mount points of ``restic mount``."""
 
@@ -93,13 +67,34 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         return Path(self.address) if self.address.startswith("/") else None
 
     @property
+    def server(self) -> Server | None:
+        """The repository's server, or ``None`` if it is in a directory."""
+        return server_of(self.address)
+
+    @property
+    def _relay(self) -> line.PinnedTls | None:
+        return (
+            line.pinned_tls(server, self.fingerprint)
+            if self.fingerprint and (server := self.server)
+            else None
+        )
+
+    @property
     def timeout_message(self) -> str:
         """The error message for a repository that does not answer."""
         return f"storage '{self.storage}' does not answer; check '{self.address}', or disable the storage"
 
+    def command(self, *arguments: str) -> list[str]:
+        """Returns the command line for restic, which needs ``environment``."""
+        if (server := self.server) is None or server.scheme != "sftp":
+            return ["restic", *arguments]
+        return ["restic", f"--option=sftp.command={line.ssh_command(server, self.connect_s)}", *arguments]
+
     def environment(self) -> dict[str, str]:
         """Returns the environment variables for restic."""
         address, login = self.address, {}
+        if (relay := self._relay) and (server := self.server):
+            address = f"{address.partition(':')[0]}:http://127.0.0.1:{relay.port}{server.path}"
         if self.username and address.startswith("rest:"):
             credentials = f"{quote(self.username, safe='')}:{quote(self.server_password, safe='')}"
             address = address.replace("://", f"://{credentials}@", 1)
@@ -125,19 +120,35 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         """
         return self._result(arguments, stdin, deadline_s).output
 
+    def read_file(self, snapshot: str, path: str) -> bytes:
+        """Like ``run``, but returns a file of a snapshot."""
+        return bytes(self._result(("dump", "--no-lock", snapshot, f"/{path}"), "", DEADLINE_S).stdout)
+
     def run_with_warnings(self, *arguments: str, deadline_s: float = DEADLINE_S) -> tuple[str, list[str]]:
         """Like ``run``, but also returns restic's warnings, without what ssh has printed."""
         result = self._result(arguments, "", deadline_s)
-        lines = (_plain_text(line).strip() for line in self._without_secrets(result.errors).splitlines())
-        return result.output, [line for line in lines if line and not line.startswith("subprocess ")]
+        lines = failures.plain_lines(self._without_secrets(result.errors))
+        return result.output, [text for text in lines if not text.startswith("subprocess ")]
 
     def _result(self, arguments: Sequence[str], stdin: str, deadline_s: float) -> Result:
+        ends_at = time.monotonic() + deadline_s
+        for _ in range(_TRIES - 1):
+            try:
+                result = self._result_once(arguments, stdin, deadline_s)
+                if not any(phrase in result.errors for phrase in failures.BROKEN_OFF):
+                    return result
+            except LineDown:
+                if ends_at - time.monotonic() < deadline_s / 2:
+                    raise
+        return self._result_once(arguments, stdin, deadline_s)
+
+    def _result_once(self, arguments: Sequence[str], stdin: str, deadline_s: float) -> Result:
         try:
-            return programs.result_of(("restic", *arguments), deadline_s, stdin, self.environment())
+            return programs.result_of(self.command(*arguments), deadline_s, stdin, self.environment())
         except ProgramTimedOut as timeout:
-            if causes := re.findall(r"returned error, retrying after \S+ (.*)", timeout.errors):
-                raise self.error(causes[-1]) from None
-            raise ResticError(self.timeout_message) from None
+            if retries := [*filter(failures.is_retry, timeout.errors.splitlines())]:
+                raise self.error("\n".join(retries)) from None
+            raise self.silence() from None
         except ProgramFailed as failure:
             raise self.error(failure.errors) from None
 
@@ -148,43 +159,30 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         """
         env, last_lines = {**self.environment(), "RESTIC_PROGRESS_FPS": "0.1"}, deque[str](maxlen=20)
         try:
-            command = [*(("env", f"--chdir={cwd}") if cwd else ()), "restic", *arguments]
+            command = [*(("env", f"--chdir={cwd}") if cwd else ()), *self.command(*arguments)]
             async with Process(command, env=env, stderr=STDOUT, ending=ENDING) as process:
-                async for line in process.stdout:
-                    if text := self._without_secrets(line.decode(errors="replace").strip()):
+                async for output in process.stdout:
+                    if text := self._without_secrets(output.decode(errors="replace").strip()):
                         last_lines.append(text)
                         log(text)
-                    if is_failed_upload(text):
+                    if failures.is_failed_upload(text):
                         raise self.error(text)
                 if await process.wait():
                     raise self.error("\n".join(last_lines))
         except ValueError:  # from the stream, which limits a line
             raise self.error("restic has written a line of more than 64 KiB") from None
 
-    def remove_stale_locks(self) -> None:
-        """Remove the locks of dead restic processes. This call blocks. Raises ``StorageError``.
-
-        All locks stay in place if another program has reused the pid of any lock.
-        """
-        for name in self.run("list", "locks", "--no-lock").split():
-            try:
-                lock = msgspec.json.decode(self.run("cat", "lock", name, "--no-lock"), type=_Lock)
-            except (ResticError, msgspec.MsgspecError):
-                return  # the lock's owner has probably just replaced it with a fresh one
-            if _is_pid_reused(lock):
-                # "restic unlock" tests whether a lock's owner is alive by sending SIGHUP to its pid. After a
-                # reboot, that pid may belong to a guest's QEMU, and SIGHUP would terminate the guest.
-                return
-        self.run("unlock")
-
     def error(self, output: str) -> ResticError:
         """Converts the output of a failed restic command to an error."""
-        text = "\n".join(map(_plain_text, output.splitlines()))
-        lines = [line for line in text.splitlines() if line.strip()] or ["restic ended without a message"]
-        cause = next((line for line in lines if line.startswith("Fatal: ")), lines[-1]).removeprefix(
-            "Fatal: "
-        )
-        prefix = f"storage '{self.storage}'"
+        lines = failures.plain_lines(self._without_secrets(output))
+        text, cause, prefix = "\n".join(lines), failures.decisive(lines), f"storage '{self.storage}'"
+        if error := self._connection_error(lines):
+            return error
+        if "invalid lock file" in text:
+            return RepositoryLocked(
+                f"{prefix} has a lock that can't be read; 'pvesm repair {self.storage}' removes it once it "
+                "is 30 minutes old, and so does the next backup"
+            )
         if "is already locked" in text:
             return RepositoryLocked(f"{prefix} is locked by another restic; try again when that has ended")
         if "index is not complete" in text:
@@ -192,18 +190,49 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                 f"{prefix} frees no space while it has backups whose data is lost; run 'pvesm repair "
                 f"{self.storage}', and if this goes on, delete those that fail 'pvesm test-backup'"
             )
-        if "unable to start the sftp session" in cause:
-            return ResticError(
-                f"{prefix}: SSH can't log in to '{self.address}'; as root on this node, 'ssh USER@HOST' must "
-                "work without a question"
-            )
         if own_password.FILE in text and not self.password:
             return self.missing() if not Path(self.address, "config").exists() else self._lost_password()
         if "wrong password" in cause:
             return ResticError(f"{prefix}: the password does not open '{self.address}'; enter the right one")
         if "unable to open config file" in cause and any(phrase in cause for phrase in _MISSING_PHRASES):
             return self.missing()
-        return ResticError(f"{prefix}: {self._without_secrets(cause)}")
+        if "config file has zero size" in text or "config or key" in cause:
+            return ResticError(f"{prefix}: the file 'config' in '{self.address}' is damaged; put a copy back")
+        reason = failures.without_retry(cause)
+        if failures.shows_bad_file(cause, is_local=self.directory is not None):
+            damaged = Damaged(f"{prefix} is damaged ({reason}); run 'pvesm repair {self.storage}'")
+            damaged.reason = reason
+            return damaged
+        return ResticError(f"{prefix}: {reason}")
+
+    def _connection_error(self, lines: list[str]) -> ResticError | None:
+        if (server := self.server) is None:
+            return None
+        text, cause, prefix = "\n".join(lines), failures.decisive(lines), f"storage '{self.storage}'"
+        if (relay := self._relay) and relay.refusal:
+            return ResticError(f"{prefix}: {relay.refusal}")
+        if "unable to start the sftp session" in text:
+            said = [each.partition(": ")[2] for each in lines if each.startswith("subprocess ")]
+            reason = f" ({said[-1].removeprefix('ssh: ').rstrip('.')})" if said else ""
+            port, user = f"-p {server.port} " * bool(server.port), f"{server.user}@" * bool(server.user)
+            is_refused = "Permission denied" in text or "Host key verification failed" in text
+            return (ResticError if is_refused else LineDown)(
+                f"{prefix}: SSH can't log in to '{self.address}'{reason}; as root on this node, "
+                f"'ssh {port}{user}{server.host}' must work without a question"
+            )
+        if "config" in cause and failures.is_bad_login(cause):
+            who = f"the login of '{self.username}'" if self.username else "a request without a login"
+            return ResticError(
+                f"{prefix}: '{server.host}' refuses {who}; check 'username' and 'server-password'"
+            )
+        if failures.shows_bad_line(lines) or ("unexpected EOF" in cause and "too short" not in cause):
+            reason = failures.without_retry(cause)
+            return LineDown(f"{prefix}: the connection to '{server.host}' has failed ({reason})")
+        return None
+
+    def silence(self) -> ResticError:
+        """Returns the error for a repository that does not answer."""
+        return (ResticError if self.directory else LineDown)(self.timeout_message)
 
     def missing(self) -> RepositoryMissing:
         """Returns the error for an address without a repository."""
@@ -243,31 +272,3 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True, tag="restic"):
 
     def __str__(self) -> str:
         return self.volume
-
-
-def is_failed_upload(line: str) -> bool:
-    """Returns whether a line of restic's output reports a failed upload.
-
-    If so, the caller must interrupt restic, because restic 0.18 may hang forever after this error.
-    """
-    return re.match(r"Save\(<data/\w+>\) failed: ", line) is not None
-
-
-def _plain_text(line: str) -> str:
-    """Returns the plain text of an output line. Newer versions of restic print messages as JSON."""
-    try:
-        return msgspec.json.decode(line, type=_Message).message
-    except msgspec.MsgspecError:
-        return line
-
-
-def _is_pid_reused(lock: _Lock) -> bool:
-    if (
-        lock.hostname != socket.gethostname()
-        or datetime.datetime.now(datetime.UTC) - lock.time > _LOCK_EXPIRES
-    ):
-        return False
-    try:
-        return Path(f"/proc/{lock.pid}/comm").read_text(errors="replace") != "restic\n"
-    except OSError:
-        return False

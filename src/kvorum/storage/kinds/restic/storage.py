@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import re
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Self, TypeVar
 
@@ -22,23 +24,22 @@ from kvorum.storage import own_mounts, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
-from kvorum.storage.host import backing, silence
+from kvorum.storage.host import backing, programs, silence
 from kvorum.storage.kind import CheckMount, NodeResources
 from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS, SHARED
-from kvorum.storage.kinds.restic import own_password
-from kvorum.storage.kinds.restic.address import address_error
+from kvorum.storage.kinds.restic import line, own_password
+from kvorum.storage.kinds.restic.address import address_error, mistaken_port, server_of
 from kvorum.storage.kinds.restic.catalog import Backup, Catalog, Record
-from kvorum.storage.kinds.restic.reader import CatalogReader
-from kvorum.storage.kinds.restic.repair import can_salvage, rebuild_index, was_repaired
-from kvorum.storage.kinds.restic.repository import (
-    LOCK_RETRY_S,
-    LOCK_WAIT_S,
+from kvorum.storage.kinds.restic.failures import (
     DataMissing,
-    Repository,
     RepositoryLocked,
     RepositoryMissing,
-    Snapshot,
+    is_retry,
 )
+from kvorum.storage.kinds.restic.locks import remove_stale_locks
+from kvorum.storage.kinds.restic.reader import CatalogReader
+from kvorum.storage.kinds.restic.repair import can_salvage, rebuild_index, was_repaired
+from kvorum.storage.kinds.restic.repository import LOCK_RETRY_S, LOCK_WAIT_S, Repository, Snapshot
 from kvorum.storage.model import (
     APPEND_ONLY,
     MAX_PROTECTED_BACKUPS,
@@ -66,6 +67,8 @@ Notes must be small for two reasons: they are passed on restic's command line, a
 backups reads all notes.
 """
 CONNECT_DEADLINE_S = 20.0
+TRIAL_CONNECT_S = 4
+"""How long a user waits to learn that new settings reach no server."""
 CHECK_EVERY_S = 60.0
 FAILED_CHECKS = 3
 """How many connection checks in a row must fail before a running operation is cancelled.
@@ -82,12 +85,16 @@ class ResticStorage(BackupStorage[Snapshot]):
     settings = (
         Setting(
             "repository", fixed=True, required=True, label="Repository", example="/mnt/backup/restic",
-            description="A directory, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET. It is "
-            "created if it does not exist.",
+            description="A directory, sftp:USER@HOST:/PATH, sftp://USER@HOST:PORT//PATH, "
+            "rest:https://HOST/NAME or s3:HOST/BUCKET. It is created if it does not exist.",
         ),
         Setting(
             "username", label="User name or access key", only_if=StartsWith("repository", ("rest:", "s3:")),
             description="The user at a REST server, or the access key for S3.",
+        ),
+        Setting(
+            "fingerprint", label="Fingerprint", only_if=StartsWith("repository", ("rest:", "s3:")),
+            description="The SHA-256 fingerprint of the server's certificate, if it is self-signed.",
         ),
         replace(SHARED, only_if=StartsWith("repository", ("/",))),
         replace(own_mounts.SETTING, only_if=StartsWith("repository", ("/",))),
@@ -140,6 +147,14 @@ class ResticStorage(BackupStorage[Snapshot]):
             return invalid
         if "username" in entry.options and not address.startswith(("rest:", "s3:")):
             return InvalidSetting("username", f"'{address}' takes none", "a user name for rest: and s3:")
+        if fingerprint := entry.options.get("fingerprint"):
+            if (server := server_of(address)) is None or server.scheme != "https":
+                return InvalidSetting(
+                    "fingerprint", f"'{address}' has no certificate", "one for a server with TLS"
+                )
+            if not re.fullmatch(r"[0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){31}", fingerprint):
+                cause = f"'{fingerprint}' is not a SHA-256 fingerprint"
+                return InvalidSetting("fingerprint", cause, "32 pairs of hex digits, separated by colons")
         if entry.flag(OWN_PASSWORD) and not address.startswith("/"):
             return InvalidSetting(OWN_PASSWORD, f"'{address}' is on a server", "1 only for a directory")
         if address.startswith("s3:") and not entry.options.get("username"):
@@ -159,7 +174,10 @@ class ResticStorage(BackupStorage[Snapshot]):
         cls, entry: StorageEntry, resources: NodeResources, secrets: Mapping[str, str], *, is_new: bool
     ) -> None:
         """Check that new passwords open the repository. With ``is_new``, create a missing repository."""
-        reader = CatalogReader(_repository(entry, resources, secrets))
+        if is_new and (mistake := mistaken_port(entry.options["repository"])):
+            raise StorageError(f"storage '{entry.id}': {mistake}")
+        repository = _repository(entry, resources, secrets)
+        reader = CatalogReader(msgspec.structs.replace(repository, connect_s=TRIAL_CONNECT_S))
         await cls(entry, reader, resources.postponed, resources.check_mount).connect(create=is_new)
 
     def __init__(
@@ -183,16 +201,40 @@ class ResticStorage(BackupStorage[Snapshot]):
 
         With ``create``, a missing repository is initialized. Raises ``StorageError``.
         """
-        run = self.repository.run
+        repository = self.repository
         await asyncio.to_thread(self._check_mounted)
         try:
-            await asyncio.to_thread(run, "cat", "config", "--no-lock", deadline_s=CONNECT_DEADLINE_S)
+            await self._read_config()
         except RepositoryMissing:
             if not create:
                 raise
-            if not self.repository.password:
-                await self._prepare_folder(Path(self.repository.address))
-            await asyncio.to_thread(run, "init")
+            if repository.password != repository.password.strip():
+                raise StorageError(
+                    f"storage '{self.id}': the password begins or ends with a blank, which restic drops when "
+                    "it reads a password from a file; choose another one"
+                ) from None
+            if not repository.password:
+                await self._prepare_folder(Path(repository.address))
+            await asyncio.to_thread(repository.run, "init")
+
+    async def _read_config(self) -> None:
+        """The first error ends the attempt."""
+        repository, server = self.repository, self.repository.server
+
+        def stop_at_retry(text: str) -> None:
+            if is_retry(text):
+                raise repository.error(text)
+
+        programs.require("restic")
+        try:
+            async with asyncio.timeout(CONNECT_DEADLINE_S):
+                if server is not None and server.scheme != "sftp":
+                    asking = partial(line.obstacle, server, repository.fingerprint, repository.connect_s)
+                    if obstacle := await asyncio.to_thread(asking):
+                        raise StorageError(f"storage '{self.id}': {obstacle}")
+                await repository.follow("cat", "config", "--no-lock", log=stop_at_retry)
+        except TimeoutError:
+            raise repository.silence() from None
 
     async def _prepare_folder(self, folder: Path) -> None:
         try:
@@ -217,8 +259,32 @@ class ResticStorage(BackupStorage[Snapshot]):
             if not create or (self.repository.directory and not await asyncio.to_thread(self._is_empty)):
                 raise
         async with self._reader.creating:
+            self._reader.was_wiped |= await asyncio.to_thread(self._noted, "used") == self.repository.address
             await self.connect(create=True)
         return await self.catalog()
+
+    def _note_file(self, name: str) -> Path:
+        return Path(self.repository.folder, name, self.id)
+
+    def _noted(self, name: str) -> str:
+        """Returns what this node has noted about the storage, or "". This call blocks."""
+        with contextlib.suppress(OSError):
+            return self._note_file(name).read_text(errors="replace")
+        return ""
+
+    def _note(self, name: str, text: str) -> None:
+        """A note only leads to a warning, so a failure is ignored. This call blocks."""
+        if self._noted(name) != text:
+            with contextlib.suppress(OSError):
+                durable.write(self._note_file(name), text.encode())
+
+    def take_warning(self) -> str:
+        """Returns once that a backup has found the repository of this node's earlier backups gone, or ""."""
+        was_wiped, self._reader.was_wiped = self._reader.was_wiped, False
+        return was_wiped * (
+            f"the repository of storage '{self.id}' was gone with all its backups, so a new one was created "
+            f"in '{self.repository.address}'"
+        )
 
     def _read(self, removed: Collection[str]) -> Catalog:
         """An append-only server loses no record. This call blocks."""
@@ -231,7 +297,7 @@ class ResticStorage(BackupStorage[Snapshot]):
 
     @property
     def _begun_folder(self) -> Path:
-        return Path(self.repository.folder, "begun", self.id)
+        return self._note_file("begun")
 
     async def begin(self, vmid: int, key: str) -> None:
         """Note that a backup's data is about to be written. Only then is it garbage if it gets no record."""
@@ -300,13 +366,14 @@ class ResticStorage(BackupStorage[Snapshot]):
 
         Call this after the backup's data has been read back from the repository as a check.
         """
-        await self._add_record(record, LOCK_WAIT_S)
+        await line.awaited_patiently(partial(self._add_record, record, LOCK_WAIT_S))
         # Check that the backup still exists. The repository was not locked after the data was read back, so
         # another node may have removed the data in the meantime.
-        catalog = await self.catalog()
+        catalog = await line.awaited_patiently(self.catalog)
         if (backup := catalog.named(volume.name)) is None:
             raise self._missing(volume)
         await durable.in_thread(self._end_begun, backup.vmid, catalog.begun)
+        await durable.in_thread(self._note, "used", self.repository.address)
 
     async def annotate(self, volume: VolumeId, notes: str | None, protected: bool | None) -> None:
         if (size := len((notes or "").encode(errors="replace"))) > MAX_NOTES_BYTES:
@@ -370,6 +437,7 @@ class ResticStorage(BackupStorage[Snapshot]):
             await durable.in_thread(durable.write, self._needs_pruning, b"")
         try:
             await self.run_locked("forget", *snapshots)
+            await asyncio.to_thread(self._check_gone, snapshots)
         except RepositoryLocked:
             raise
         except StorageError:
@@ -377,11 +445,38 @@ class ResticStorage(BackupStorage[Snapshot]):
             raise
         await self._postponed.change(drop=snapshots)
 
+    def _check_gone(self, snapshots: Collection[str]) -> None:
+        """``restic forget`` exits with 0 also if the server refuses. This call blocks."""
+        if (directory := self.repository.directory) is not None:
+            listed = [file.name for file in directory.glob("snapshots/*")]
+        else:
+            listed = self.repository.run("list", "snapshots", "--no-lock").split()
+        if not {*listed}.isdisjoint(snapshots):
+            raise StorageError(
+                f"storage '{self.id}' refuses to delete backups; allow that in '{self.repository.address}', "
+                f"or run 'pvesm set {self.id} --{APPEND_ONLY} 1'"
+            )
+
     @property
     def _needs_pruning(self) -> Path:
-        return Path(self.repository.folder, "unpruned", self.id)
+        return self._note_file("unpruned")
 
     async def reclaim(self, log: Callable[[str], None], *, storage_is_full: bool = False) -> None:
+        try:
+            await self._reclaim(log, storage_is_full=storage_is_full)
+        except RepositoryLocked:  # the node that ends last prunes for all
+            log(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
+        except StorageError:
+            await durable.in_thread(self._note, "unfreed", str(await self.failed_reclaims() + 1))
+            raise
+        else:
+            await durable.in_thread(self._note, "unfreed", "")
+
+    async def failed_reclaims(self) -> int:
+        noted = await asyncio.to_thread(self._noted, "unfreed")
+        return int(noted) if noted.isdecimal() and not self.keeps_all else 0
+
+    async def _reclaim(self, log: Callable[[str], None], *, storage_is_full: bool) -> None:
         if self.keeps_all or await asyncio.to_thread(self._is_empty):
             return
         catalog = await self.catalog()
@@ -391,26 +486,23 @@ class ResticStorage(BackupStorage[Snapshot]):
         garbage = catalog.garbage
         if not (garbage or storage_is_full or await asyncio.to_thread(self._needs_pruning.exists)):
             return
+        if garbage:
+            await self.forget(garbage, self._garbage_permit(catalog))
+        else:
+            await asyncio.to_thread(remove_stale_locks, self.repository)
+        log(f"freeing unused space on storage '{self.id}'")
+        # Repacking partly used files needs free space, so skip it if the storage is full.
+        limits = ["--max-repack-size", "0"] if storage_is_full else []
+        limits += [] if self.repository.directory else ["--max-unused", SERVER_MAX_UNUSED]
         try:
-            if garbage:
-                await self.forget(garbage, self._garbage_permit(catalog))
-            else:
-                await asyncio.to_thread(self.repository.remove_stale_locks)
-            log(f"freeing unused space on storage '{self.id}'")
-            # Repacking partly used files needs free space, so skip it if the storage is full.
-            limits = ["--max-repack-size", "0"] if storage_is_full else []
-            limits += [] if self.repository.directory else ["--max-unused", SERVER_MAX_UNUSED]
-            try:
-                await self.run_with_watchdog(self.repository.follow("prune", *limits, log=log))
-            except DataMissing:
-                if not await self._give_up_lost_data(log):
-                    raise
-                await self.run_with_watchdog(self.repository.follow("prune", *limits, log=log))
-            with contextlib.suppress(OSError):
-                await durable.in_thread(durable.remove, self._needs_pruning)
-                await durable.in_thread(durable.remove, was_repaired(self.repository))
-        except RepositoryLocked:
-            log(f"storage '{self.id}' is in use; a later backup job frees the space of removed backups")
+            await self.run_with_watchdog(self.repository.follow("prune", *limits, log=log))
+        except DataMissing:
+            if not await self._give_up_lost_data(log):
+                raise
+            await self.run_with_watchdog(self.repository.follow("prune", *limits, log=log))
+        with contextlib.suppress(OSError):
+            await durable.in_thread(durable.remove, self._needs_pruning)
+            await durable.in_thread(durable.remove, was_repaired(self.repository))
 
     async def _give_up_lost_data(self, log: Callable[[str], None]) -> bool:
         """Rewrite the backups that lack data as damaged ones. Returns whether it has done so.
@@ -495,7 +587,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         try:
             await asyncio.to_thread(self.repository.run, *arguments, stdin=stdin)
         except RepositoryLocked:
-            await asyncio.to_thread(self.repository.remove_stale_locks)
+            await asyncio.to_thread(remove_stale_locks, self.repository)
             await asyncio.to_thread(self.repository.run, *arguments, stdin=stdin)
 
     async def _wait_until_unresponsive(self) -> str:
@@ -532,6 +624,7 @@ def _repository(entry: StorageEntry, resources: NodeResources, new_secrets: Mapp
         password=secrets["password"],
         username=entry.options.get("username", ""),
         server_password=secrets["server-password"],
+        fingerprint=entry.options.get("fingerprint", ""),
         folder=str(resources.state_dir / "restic"),
     )
 

@@ -1,0 +1,130 @@
+"""Tells from restic's words what has gone wrong. Does no I/O.
+
+StorageError
+└── ResticError
+    ├── LineDown            the connection to the server has failed, and a later try may work
+    ├── Damaged             restic has got a file, or the answer that it is missing, and the file is bad
+    ├── RepositoryMissing   there is no repository at the address
+    ├── DataMissing         restic refuses to prune, because snapshots need data that is lost
+    ├── ListingIncomplete   nothing is deleted, because some snapshots can't be read
+    └── RepositoryLocked    another restic process has locked the repository
+
+Damage has consequences: a restore may write zeros for it. So it needs restic's own word, in a run without any
+sign of a bad line. An unknown error is neither of the two.
+"""
+
+from __future__ import annotations
+
+import re
+
+import msgspec
+
+from kvorum.storage.errors import StorageError
+
+BROKEN_OFF = ("could not load snapshots", "connection lost", "ssh command exited")
+"""With one of these warnings, restic's list is incomplete although its exit status is 0."""
+_BAD_LINE = re.compile(
+    r"connection (lost|reset|refused|closed|timed out)|ssh command exited|unable to start the sftp session"
+    r"|broken pipe|i/o timeout|handshake timeout|request timeout|closed network connection"
+    r"|file already closed|no route to host|network is unreachable|no such host|server misbehaving"
+    r'|server closed idle|http2: |transport connection broken|": (unexpected )?EOF|response \(50[234]\)',
+    re.IGNORECASE,
+)
+_BAD_FILE = re.compile(
+    r"ciphertext verification failed|(invalid|wrong) data returned|invalid hash|too short|response \(416\)"
+    r"|not found in (repository|snapshot)|<data/\w+>.*(does not exist|no such file)"
+)
+_BAD_LOGIN = re.compile(
+    r"response \(40[13]\)|Access Denied|Access Key Id|signature we calculated", re.IGNORECASE
+)
+_RETRY = re.compile(r".* returned error, retrying after \S+ ")
+
+
+class ResticError(StorageError):
+    """restic failed. The message names the storage."""
+
+
+class LineDown(ResticError):
+    """The connection to the server has failed. This says nothing about the data."""
+
+
+class Damaged(ResticError):
+    """A file of the repository is bad, or missing. ``reason`` has restic's words."""
+
+    reason = ""
+
+
+class RepositoryMissing(ResticError):
+    """There is no repository at the address."""
+
+
+class DataMissing(ResticError):
+    """Some snapshots need data that the repository has lost, so restic frees no space."""
+
+
+class ListingIncomplete(ResticError):
+    """Some snapshots can't be read. They may be the record or the pin of any backup, so all stays."""
+
+
+class RepositoryLocked(ResticError):
+    """The command can't run, because another restic process has locked the repository."""
+
+
+class _Message(msgspec.Struct):
+    message: str
+
+
+def plain_lines(output: str) -> list[str]:
+    """Returns the texts in restic's output. Newer versions of restic print messages as JSON."""
+    texts = []
+    for line in output.splitlines():
+        try:
+            texts += msgspec.json.decode(line, type=_Message).message.splitlines()
+        except msgspec.MsgspecError:
+            texts.append(line)
+    return [text.strip() for text in texts if text.strip()]
+
+
+def decisive(lines: list[str]) -> str:
+    """Returns the line that says why restic has failed."""
+    fatal = next((line for line in lines if line.startswith("Fatal: ")), None)
+    return (fatal or "".join(lines[-1:]) or "restic ended without a message").removeprefix("Fatal: ")
+
+
+def is_retry(line: str) -> bool:
+    """Returns whether restic says that it tries a request again, which it may do for 15 minutes."""
+    return _RETRY.match(line) is not None
+
+
+def without_retry(line: str) -> str:
+    """Returns the error in a line that announces a further try."""
+    return _RETRY.sub("", line)
+
+
+def is_failed_upload(line: str) -> bool:
+    """Returns whether a line of restic's output reports a failed upload.
+
+    If so, the caller must interrupt restic, because restic 0.18 may hang forever after this error.
+    """
+    return re.match(r"Save\(<data/\w+>\) failed: ", line) is not None
+
+
+def has_lost_ssh(line: str) -> bool:
+    """Returns whether restic has lost its SSH connection. It never makes another, so it must be ended."""
+    return "connection lost" in line or "ssh command exited" in line
+
+
+def is_bad_login(line: str) -> bool:
+    """Returns whether a REST or S3 server has refused a request."""
+    return _BAD_LOGIN.search(line) is not None
+
+
+def shows_bad_line(lines: list[str]) -> bool:
+    """Returns whether anything in a run's output points to the connection."""
+    return any(_BAD_LINE.search(line) for line in lines)
+
+
+def shows_bad_file(line: str, *, is_local: bool) -> bool:
+    """Returns whether an error is about a file's content. Only a disk's early end or read error is one."""
+    is_of_disk = "unexpected EOF" in line or "input/output error" in line
+    return _BAD_FILE.search(line) is not None or (is_local and is_of_disk)

@@ -1,0 +1,144 @@
+"""Looks after the connection to a repository's server, where restic does not.
+
+restic never reconnects over SFTP, does not notice a silent SSH connection, and can't pin a certificate.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import functools
+import socket
+import ssl
+import threading
+import time
+import urllib.request
+from collections.abc import Awaitable, Callable
+from typing import TypeVar
+
+from kvorum.core import clock, outgoing_tls
+from kvorum.core.connection_errors import describe
+from kvorum.storage.kinds.restic.address import Server
+from kvorum.storage.kinds.restic.failures import LineDown
+
+T = TypeVar("T")
+PAUSES_S = (0, 1, 2, 4, 8, *[15] * 15)
+"""The waits between the tries of a piece of work. Four minutes outlast a router's reboot."""
+_CHUNK_BYTES = 256 << 10
+
+
+def patiently(work: Callable[[], T], on_wait: Callable[[str], None]) -> T:
+    """Returns the result of ``work``, which is repeated while the line is down. This call blocks."""
+    for number, pause_s in enumerate(PAUSES_S):
+        try:
+            return work()
+        except LineDown as error:
+            if not number:
+                on_wait(f"{error}; trying again")
+        time.sleep(pause_s)
+    return work()
+
+
+async def awaited_patiently(work: Callable[[], Awaitable[T]]) -> T:
+    """Like ``patiently``, for the event loop."""
+    for pause_s in PAUSES_S:
+        with contextlib.suppress(LineDown):
+            return await work()
+        await clock.sleep(pause_s)
+    return await work()
+
+
+def ssh_command(server: Server, connect_s: int) -> str:
+    """Returns the value of restic's option ``sftp.command``. This ssh ends after a minute of silence."""
+    options = (
+        "BatchMode=yes",
+        f"ConnectTimeout={connect_s}",
+        "ServerAliveInterval=15",
+        "ServerAliveCountMax=4",
+    )
+    words = ["ssh", *(f"-o{option}" for option in options)]
+    words += ["-p", str(server.port)] if server.port else []
+    words += ["-l", server.user] if server.user else []
+    return " ".join([*words, server.host, "-s", "sftp"])
+
+
+def obstacle(server: Server, fingerprint: str, timeout_s: float) -> str:
+    """Returns why restic can't connect to an HTTP server, or "". This call blocks.
+
+    restic itself would try for minutes, and would not tell the certificate's fingerprint.
+    """
+    if not fingerprint and urllib.request.getproxies().get(server.scheme):
+        return ""  # only the proxy can reach the server
+
+    def certificate(*, verify: bool) -> bytes:
+        with socket.create_connection((server.host, server.port), timeout_s) as plain:
+            if server.scheme != "https":
+                return b""
+            with outgoing_tls.context(verify=verify).wrap_socket(
+                plain, server_hostname=server.host
+            ) as secure:
+                return secure.getpeercert(binary_form=True) or b""
+
+    try:
+        try:
+            found = certificate(verify=not fingerprint)
+        except ssl.SSLCertVerificationError as error:
+            return f"{describe(error)}; {_how_to_pin(certificate(verify=False))}"
+    except (OSError, UnicodeError) as error:
+        return f"can't connect to '{server.host}' on port {server.port} ({describe(error)})"
+    return _mismatch(found, fingerprint) if fingerprint else ""
+
+
+def _mismatch(certificate: bytes, fingerprint: str) -> str:
+    if outgoing_tls.fingerprint_of(certificate) == fingerprint.upper():
+        return ""
+    return f"the server's certificate is not the one in 'fingerprint'; {_how_to_pin(certificate)}"
+
+
+def _how_to_pin(certificate: bytes) -> str:
+    found = outgoing_tls.fingerprint_of(certificate)
+    return f"if the server shows the fingerprint {found}, enter that as 'fingerprint'"
+
+
+class PinnedTls:
+    """Takes restic's connections on loopback, and passes them to the server with a pinned certificate.
+
+    restic's ``--cacert`` also needs the server's name in the certificate, which a NAS rarely has. This relay
+    adds no login, so it gives other users of the node nothing.
+    """
+
+    def __init__(self, server: Server, fingerprint: str) -> None:
+        self._server, self._fingerprint = server, fingerprint
+        self.refusal = ""
+        """Why the latest connection was not passed on, if its certificate was another one."""
+        listener = socket.create_server(("127.0.0.1", 0))
+        self.port: int = listener.getsockname()[1]
+        threading.Thread(
+            target=asyncio.run, args=(self._serve(listener),), name="restic", daemon=True
+        ).start()
+
+    async def _serve(self, listener: socket.socket) -> None:
+        await (await asyncio.start_server(self._pass_on, sock=listener)).serve_forever()
+
+    async def _pass_on(self, requests: asyncio.StreamReader, to_restic: asyncio.StreamWriter) -> None:
+        server, context = self._server, outgoing_tls.context(verify=False)
+        with contextlib.suppress(OSError), contextlib.closing(to_restic):
+            answers, to_server = await asyncio.open_connection(server.host, server.port, ssl=context)
+            with contextlib.closing(to_server):
+                certificate = to_server.get_extra_info("ssl_object").getpeercert(binary_form=True)
+                self.refusal = refusal = _mismatch(certificate or b"", self._fingerprint)
+                if not refusal:
+                    await asyncio.gather(_copy(requests, to_server), _copy(answers, to_restic))
+
+
+async def _copy(source: asyncio.StreamReader, target: asyncio.StreamWriter) -> None:
+    with contextlib.suppress(OSError), contextlib.closing(target):
+        while data := await source.read(_CHUNK_BYTES):
+            target.write(data)
+            await target.drain()
+
+
+@functools.cache
+def pinned_tls(server: Server, fingerprint: str) -> PinnedTls:
+    """Returns this process's relay to a server."""
+    return PinnedTls(server, fingerprint)
