@@ -45,15 +45,15 @@ def copy(
     A disk that is shorter, or ``None``, counts as filled with zeroes. ``changed`` has the offsets and lengths
     outside of which the disks are known to be equal, if any are known. Blocks, and raises ``NbdError``.
     """
-    suspects = None if changed is None else _pieces_of(changed)
+    suspects = _pieces_of(changed or ())
     with contextlib.ExitStack() as stack:
         disks = [stack.enter_context(each.open()) for each in (new, old) if each is not None]
         writer = Writer(stack.enter_context(target.open()), progress)
         for start in range(0, size, _WINDOW_BYTES):
             end = min(size, start + _WINDOW_BYTES)
-            if old is None and changed is None:  # a large, thin disk would take minutes to find equal
-                suspects = _pieces_with_data(disks[0], start, end)
-            offsets = [at for at in range(start, end, PIECE_BYTES) if suspects is None or at in suspects]
+            if changed is None:  # a large, thin disk would take minutes to find equal
+                suspects = {at for disk in disks for at in _pieces_with_data(disk, start, end)}
+            offsets = [at for at in range(start, end, PIECE_BYTES) if at in suspects]
             readers = [_read(disk, offsets, end) for disk in disks]
             for offset, after, *before in zip(offsets, *readers, strict=True):
                 if progress.stop.is_set():
