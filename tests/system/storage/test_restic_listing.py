@@ -161,6 +161,7 @@ def wrap_restic(folder, monkeypatch, script):
     )
     (folder / "restic").chmod(0o700)
     monkeypatch.setenv("PATH", str(folder), prepend=":")
+    monkeypatch.setattr("kvorum.storage.kinds.restic.reader.CHECK_EVERY_S", 0.0)
     return folder / "calls"
 
 

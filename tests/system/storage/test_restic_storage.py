@@ -2,9 +2,12 @@
 
 import base64
 import http.server
+import shutil
 import socket
 import subprocess
 import threading
+from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from driven_clock import hurry
@@ -200,3 +203,24 @@ async def test_a_failed_connection_names_its_cause(world, tmp_path, monkeypatch,
     monkeypatch.setattr(storage, "CONNECT_DEADLINE_S", 2)
     with pytest.raises(StorageError, match=cause):
         await add(world, "sftp:me@127.0.0.1:/vault")
+
+
+async def test_restic_starts_only_if_a_directory_has_changed_or_its_listing_is_old(world, kind, monkeypatch):
+    reads = Mock(wraps=reader.read_catalog)
+    monkeypatch.setattr(reader, "read_catalog", reads)
+    kind.repository.run("backup", "--stdin", "--tag", ",".join(data_tags("k", VOLUME.name)), stdin="data")
+    await kind.complete(VOLUME, Record(key="k", size=4))
+    for _ in range(5):
+        assert len(await world.storages.content("vault")) == 1
+    assert reads.call_count == 1
+
+    monkeypatch.setattr(reader, "CHECK_EVERY_S", 0.0)
+    await kind.catalog()
+    assert reads.call_count == 2
+
+    monkeypatch.setattr(reader, "CHECK_EVERY_S", 300.0)
+    file = next(kind.repository.directory.glob("snapshots/*"))
+    file.chmod(0o600)
+    file.write_bytes(bytes(file.stat().st_size))
+    shutil.rmtree(Path(kind.repository.folder, "cache"))
+    assert (await kind.catalog()).unreadable == (file.name,)

@@ -2,7 +2,7 @@
 
 This module starts restic as rarely as possible, because each restic process spends half a second of processor
 time on deriving the encryption key. Concurrent callers share one read of the catalog, and a storage's status
-is taken from the last read.
+is taken from the last read. A directory is read every five minutes, and when its small files have changed.
 """
 
 from __future__ import annotations
@@ -19,6 +19,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.storage.errors import StorageError
+from kvorum.storage.kinds.restic import own_password
 from kvorum.storage.kinds.restic.catalog import Catalog, catalog_of, ids_of, rows_of
 from kvorum.storage.kinds.restic.failures import BROKEN_OFF, LineDown, ResticError
 from kvorum.storage.kinds.restic.repository import Repository
@@ -26,6 +27,8 @@ from kvorum.storage.kinds.restic.repository import Repository
 CHECK_EVERY_S = 300.0
 RETRY_EVERY_S = 30.0
 DEADLINE_S = 60.0
+_Files = dict[Path, tuple[int, int]]
+"""The size and the time of the last change of some files."""
 
 
 class CatalogReader:
@@ -40,19 +43,36 @@ class CatalogReader:
         self._lock = threading.Lock()
         self._read_started_at = -math.inf
         self._result: Catalog | StorageError | None = None
+        self._files: _Files | None = None
+        """A directory's small files just before the last read."""
 
     def read(self) -> Catalog:
         """Returns a catalog that includes all changes made before this call. Raises ``StorageError``."""
         called_at = time.monotonic()
         with self._lock:
-            if self._read_started_at <= called_at:
-                self._read_started_at = time.monotonic()
+            if self._read_started_at <= called_at and not self._is_unchanged(files := self._small_files()):
+                self._read_started_at, self._files = time.monotonic(), files
                 try:
                     known = self._result.unreadable if isinstance(self._result, Catalog) else ()
                     self._result = read_catalog(self.repository, known=known)
                 except StorageError as error:
                     self._result = error
             return self._last_result()
+
+    def _small_files(self) -> _Files | None:
+        if (directory := self.repository.directory) is None:
+            return None
+        try:
+            paths = [directory / "config", *directory.glob(own_password.FILE)]
+            paths += [*(directory / "keys").iterdir(), *(directory / "snapshots").iterdir()]
+            return {path: (found.st_size, found.st_ctime_ns) for path in paths if (found := path.stat())}
+        except OSError:
+            return None
+
+    def _is_unchanged(self, files: _Files | None) -> bool:
+        is_whole = isinstance(self._result, Catalog) and not self._result.unreadable
+        is_recent = time.monotonic() - self._read_started_at <= CHECK_EVERY_S
+        return is_whole and is_recent and files is not None and files == self._files
 
     def check(self) -> None:
         """Raise ``StorageError`` if the last read of the catalog failed.
