@@ -22,9 +22,11 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.outgoing_tls import fingerprint_of
 from kvorum.protection.unpruned import space_problems
 from kvorum.storage import StorageError
+from kvorum.storage.kinds.restic import locks
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
+from kvorum.storage.kinds.restic.failures import LineDown
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
-from kvorum.storage.kinds.restic.repair import repair
+from kvorum.storage.kinds.restic.repair import repair, was_repaired
 
 pytestmark = [needs_restic, needs_rest_and_sftp]
 VOLUME = VolumeId("vault", "backup/vzdump-qemu-100-2026_03_13-21_00_04.restic")
@@ -141,18 +143,35 @@ async def test_an_unreadable_lock_goes_when_it_is_old_and_shields_no_other(world
 async def test_an_unreadable_lock_on_a_server_goes_half_an_hour_after_it_was_seen(
     world, tmp_path, monkeypatch
 ):
+    async def remove(*, blocks):
+        """Whether such a lock blocks others depends on restic's version, which needs 35 s to say so."""
+        monkeypatch.setattr(locks, "_refuses_locks", lambda _: blocks)
+        await asyncio.to_thread(remove_stale_locks, repository)
+
     async with serving_sftp(tmp_path / "server", monkeypatch) as server:
         repository = (await add(world, **server.settings)).repository
+        assert not await asyncio.to_thread(locks._refuses_locks, repository)
         (unreadable := server.folder / "locks" / ("0" * 64)).write_bytes(bytes(200))
-        await asyncio.to_thread(remove_stale_locks, repository)
-        assert unreadable.exists()
+        await remove(blocks=True)
         make_old(*tmp_path.glob("**/unreadable-locks/vault/*"))
+        await remove(blocks=False)
         living = lock(server.folder, exclusive=False)
-        await asyncio.to_thread(remove_stale_locks, repository)
-        assert living.exists()
+        await remove(blocks=True)
+        assert living.exists() and unreadable.exists()
         living.unlink()
-        await asyncio.to_thread(remove_stale_locks, repository)
+        await remove(blocks=True)
         assert not unreadable.exists()
+
+
+async def test_a_repair_takes_a_line_that_drops_for_no_damage(world, tmp_path, monkeypatch):
+    async with serving_sftp(tmp_path / "server", monkeypatch) as server:
+        kind = await add(world, **server.settings)
+        await asyncio.to_thread(kind.repository.run, "backup", "--stdin", stdin=os.urandom(2 << 20).hex())
+        server.cuts = [1 << 20]
+        with pytest.raises(LineDown):
+            await repair(kind, print)
+        assert not server.cuts and not was_repaired(kind.repository).exists()
+        assert await repair(kind, print) == "the repository has no damage"
 
 
 @pytest.mark.parametrize("small", ["index", "keys", "locks", "snapshots"])

@@ -31,6 +31,7 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.restic import line
 from kvorum.storage.kinds.restic.failures import (
     Damaged,
+    InvalidLock,
     LineDown,
     RepositoryLocked,
     ResticError,
@@ -105,6 +106,8 @@ class _Mount:
         while True:
             try:
                 self._stack.enter_context(_mounted(repository, self.folder, *options))
+            except InvalidLock:  # a restore can't wait until that lock expires
+                self._stack.enter_context(_mounted(repository, self.folder, "--no-lock"))
             except RepositoryLocked as error:
                 lock_wait.wait(error)
                 continue
@@ -170,13 +173,21 @@ class MountedBackup(PiecedBackup):
                     if error.errno not in _MOUNT_ENDED and number == self._mount.number:
                         break
                 self._mount.renew(number)
-            data = patiently(partial(snapshot.repository.read_file, snapshot.id, path), self._report)
+            data = patiently(partial(self._dumped, path), self._report)
             self._mount.renew(number)
         except Damaged as error:
             raise self.damage_error(path, error.reason) from None
         except StorageError as error:
             raise BackupError(f"can't read '{snapshot}': {error}") from None
         return data
+
+    def _dumped(self, path: str) -> bytes:
+        """A disk that has gone gives the errors of damage too. So they must recur while it answers."""
+        repository = self._snapshot.repository
+        with contextlib.suppress(Damaged):
+            return repository.read_file(self._snapshot.id, path)
+        repository.run("cat", "config", "--no-lock")
+        return repository.read_file(self._snapshot.id, path)
 
     def _read_once(self, path: str, max_bytes: int) -> bytes:
         file = self._folder / path

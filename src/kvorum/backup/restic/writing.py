@@ -228,9 +228,10 @@ class _Source:
         data = self._read(piece)
         if not self._may_repeat:
             self._clients[piece.device].forget(piece.offset, piece.size)
-        if not self._fetched[piece.device][piece.number]:
-            self._fetched[piece.device][piece.number] = True
-            self._pace.step(piece.size, 0)
+        if self._fetched[piece.device][piece.number]:
+            self._pace.take_back(piece.size)
+        self._fetched[piece.device][piece.number] = True
+        self._pace.step(piece.size, 0)
         return data
 
     def _read(self, piece: Piece) -> bytes:
@@ -273,8 +274,10 @@ def _upload_patiently(job: Save, source: _Source, parent: str, report: SendRepor
     def upload() -> _Summary:
         # The line may have dropped just after the snapshot was saved. A second one would be a second backup.
         listing = ("snapshots", "--json", "--no-lock", "--tag", ",".join(job.tags))
-        if next(tries) and (saved := ids_of(job.repository.run(*listing))):
-            return _Summary(min(saved), data_added=0, warned=True)
+        for id in sorted(ids_of(job.repository.run(*listing))) if next(tries) else ():
+            # A part of an earlier attempt has the same tags.
+            if (saved := _stored(job, id, report)) and saved.manifest == source.manifest:
+                return _Summary(id, data_added=0, warned=True)
         return asyncio.run(_upload(job, source, parent, report))
 
     return reading.patiently(upload, report)

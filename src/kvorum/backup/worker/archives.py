@@ -169,6 +169,10 @@ class Pace:
         self.zero += zero
         self._reused += reused
 
+    def take_back(self, size: int) -> None:
+        """Count bytes as not done, because they must be processed again."""
+        self._done_bytes -= size
+
     def step(self, size: int, zero: int) -> None:
         """Count ``size`` processed bytes, and sleep if the rate limit is exceeded.
 

@@ -8,6 +8,7 @@ StorageError
     ├── DataMissing         restic refuses to prune, because snapshots need data that is lost
     ├── ListingIncomplete   nothing is deleted, because some snapshots can't be read
     └── RepositoryLocked    another restic process has locked the repository
+        └── InvalidLock     or may have, because a lock can't be read
 
 Damage has consequences: a restore may write zeros for it. So it needs restic's own word, in a run without any
 sign of a bad line. An unknown error is neither of the two.
@@ -31,9 +32,11 @@ _BAD_LINE = re.compile(
     re.IGNORECASE,
 )
 _BAD_FILE = re.compile(
-    r"ciphertext verification failed|(invalid|wrong) data returned|invalid hash|too short|response \(416\)"
-    r"|not found in (repository|snapshot)|<data/\w+>.*(does not exist|no such file)"
+    r"ciphertext verification failed|(decrypting|decompressing) blob .* failed|(invalid|wrong) data returned"
+    r"|invalid hash|too.short|response \(416\)|range is not satisfiable|not found in (repository|snapshot)"
+    r"|<data/\w+>.*(does not exist|no such file)"
 )
+_ENDS_EARLY = re.compile(r"<data/\w+>.*(EOF|input/output error)")
 _BAD_LOGIN = re.compile(
     r"response \(40[13]\)|Access Denied|Access Key Id|signature we calculated", re.IGNORECASE
 )
@@ -70,6 +73,10 @@ class RepositoryLocked(ResticError):
     """The command can't run, because another restic process has locked the repository."""
 
 
+class InvalidLock(RepositoryLocked):
+    """restic takes no lock while it can't read another one."""
+
+
 class _Message(msgspec.Struct):
     message: str
 
@@ -88,7 +95,10 @@ def plain_lines(output: str) -> list[str]:
 def decisive(lines: list[str]) -> str:
     """Returns the line that says why restic has failed."""
     fatal = next((line for line in lines if line.startswith("Fatal: ")), None)
-    return (fatal or "".join(lines[-1:]) or "restic ended without a message").removeprefix("Fatal: ")
+    sentences = [line for line in lines if " " in line]  # the lines of Go's stack trace have no blank
+    return (fatal or "".join((sentences or lines)[-1:]) or "restic ended without a message").removeprefix(
+        "Fatal: "
+    )
 
 
 def is_retry(line: str) -> bool:
@@ -124,7 +134,6 @@ def shows_bad_line(lines: list[str]) -> bool:
     return any(_BAD_LINE.search(line) for line in lines)
 
 
-def shows_bad_file(line: str, *, is_local: bool) -> bool:
-    """Returns whether an error is about a file's content. Only a disk's early end or read error is one."""
-    is_of_disk = "unexpected EOF" in line or "input/output error" in line
-    return _BAD_FILE.search(line) is not None or (is_local and is_of_disk)
+def shows_bad_file(line: str, *, is_http: bool) -> bool:
+    """Returns whether an error is about a file's content. Over HTTP, an early end may be the line's fault."""
+    return _BAD_FILE.search(line) is not None or (not is_http and _ENDS_EARLY.search(line) is not None)

@@ -24,19 +24,26 @@ from kvorum.storage.kinds.restic.failures import LineDown
 T = TypeVar("T")
 PAUSES_S = (0, 1, 2, 4, 8, *[15] * 15)
 """The waits between the tries of a piece of work. Four minutes outlast a router's reboot."""
+_PROGRESS_S = 1200.0
+"""After a try of this length, the waits begin anew. restic saves its index every ten minutes."""
 _CHUNK_BYTES = 256 << 10
 
 
 def patiently(work: Callable[[], T], on_wait: Callable[[str], None]) -> T:
     """Returns the result of ``work``, which is repeated while the line is down. This call blocks."""
-    for number, pause_s in enumerate(PAUSES_S):
+    tries = 0
+    while True:
+        began = time.monotonic()
         try:
             return work()
         except LineDown as error:
-            if not number:
+            tries = 0 if time.monotonic() - began > _PROGRESS_S else tries
+            if tries == len(PAUSES_S):
+                raise
+            if not tries:
                 on_wait(f"{error}; trying again")
-        time.sleep(pause_s)
-    return work()
+        time.sleep(PAUSES_S[tries])
+        tries += 1
 
 
 async def awaited_patiently(work: Callable[[], Awaitable[T]]) -> T:

@@ -12,7 +12,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.core import durable
-from kvorum.storage.kinds.restic.failures import LineDown, ResticError
+from kvorum.storage.kinds.restic.failures import Damaged, InvalidLock, LineDown, ResticError
 from kvorum.storage.kinds.restic.repository import Repository
 
 _EXPIRES = datetime.timedelta(minutes=30)
@@ -28,19 +28,21 @@ class _Lock(msgspec.Struct):
 def remove_stale_locks(repository: Repository) -> None:
     """Remove the stale locks, also those that can't be read. Raises ``StorageError``.
 
-    The readable ones all stay if another program has reused the pid of any.
+    The readable ones all stay if another program has reused the pid of any, or may have.
     """
-    locks, unreadable = list[_Lock](), list[str]()
+    locks, unreadable, knows_all = list[_Lock](), list[str](), True
     for name in _names(repository):
         try:
             locks.append(msgspec.json.decode(repository.run("cat", "lock", name, "--no-lock"), type=_Lock))
         except LineDown:
             raise
-        except (ResticError, msgspec.MsgspecError):
-            unreadable.append(name)  # or its owner has just replaced it
+        except (Damaged, msgspec.MsgspecError):
+            unreadable.append(name)
+        except ResticError:
+            knows_all = False  # the lock's owner has probably just replaced it with a fresh one
     # "restic unlock" tests whether a lock's owner is alive by sending SIGHUP to its pid. After a reboot, that
     # pid may belong to a guest's QEMU, and SIGHUP would terminate the guest.
-    if not any(map(_is_pid_reused, locks)):
+    if knows_all and not any(map(_is_pid_reused, locks)):
         repository.run("unlock")
     with contextlib.suppress(OSError):  # then the repository stays locked, and the caller says so
         _remove_unreadable(repository, unreadable)
@@ -61,10 +63,19 @@ def _remove_unreadable(repository: Repository, names: Collection[str]) -> None:
         file.unlink()
     for file in [seen / name for name in names if not (seen / name).exists()]:
         durable.write(file, b"")
-    # restic removes such a lock only together with all others. None can be added while it exists.
+    # restic removes such a lock only together with all others. That is safe while it lets none be added.
     expired = {name for name in names if _has_expired(seen / name)}
-    if expired and expired.issuperset(_names(repository)):
+    if expired and _refuses_locks(repository) and expired.issuperset(_names(repository)):
         repository.run("unlock", "--remove-all")
+
+
+def _refuses_locks(repository: Repository) -> bool:
+    """restic ignores an empty lock, and older versions ignore every unreadable one."""
+    try:
+        repository.run("list", "keys")
+    except ResticError as error:
+        return isinstance(error, InvalidLock)
+    return False
 
 
 def _has_expired(file: Path) -> bool:

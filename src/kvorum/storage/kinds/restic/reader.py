@@ -63,7 +63,7 @@ class CatalogReader:
         if (directory := self.repository.directory) is None:
             return None
         try:
-            paths = [directory / "config", *directory.glob(own_password.FILE)]
+            paths = [directory / "config", directory / "snapshots", *directory.glob(own_password.FILE)]
             paths += [*(directory / "keys").iterdir(), *(directory / "snapshots").iterdir()]
             return {path: (found.st_size, found.st_ctime_ns) for path in paths if (found := path.stat())}
         except OSError:

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import re
 import textwrap
+from collections import deque
 from collections.abc import Callable, Collection, Sequence
 from pathlib import Path
 from typing import Protocol
@@ -14,7 +15,7 @@ from kvorum.core import durable
 from kvorum.core.reconciler import until
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.restic.catalog import set_aside_tag
-from kvorum.storage.kinds.restic.failures import RepositoryLocked, ResticError
+from kvorum.storage.kinds.restic.failures import RepositoryLocked, ResticError, shows_bad_line
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.reader import is_intact, read_catalog
 from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S, Repository
@@ -112,8 +113,11 @@ def _restore_from_cache(repository: Path, cache: Path) -> list[str]:
 async def _repair_data(repository: Repository, log: Callable[[str], None]) -> str:
     """Returns what was damaged, or ""."""
     packs: set[str] = set()
+    drops = deque[str](maxlen=1)
 
     def look(line: str) -> None:
+        if repository.server and shows_bad_line([line]):
+            drops.append(line)
         if "--forget" not in line:  # that advice would drop data which the next backup can send again
             log(line)
         packs.update(_DAMAGED_PACK.findall(line))
@@ -122,6 +126,8 @@ async def _repair_data(repository: Repository, log: Callable[[str], None]) -> st
         await repository.follow("check", "--read-data", log=look)
         return ""
     except ResticError as error:
+        if drops:  # restic counts a file that it could not fetch as an error of the repository
+            raise repository.error(drops[0]) from None
         if _HAS_ERRORS not in str(error):
             raise
     listed = (await asyncio.to_thread(repository.run, "list", "packs", "--no-lock")).split()

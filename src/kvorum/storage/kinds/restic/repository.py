@@ -21,6 +21,7 @@ from kvorum.storage.kinds.restic.address import Server, server_of
 from kvorum.storage.kinds.restic.failures import (
     Damaged,
     DataMissing,
+    InvalidLock,
     LineDown,
     ListingIncomplete,
     RepositoryLocked,
@@ -70,6 +71,10 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     def server(self) -> Server | None:
         """The repository's server, or ``None`` if it is in a directory."""
         return server_of(self.address)
+
+    @property
+    def _is_http(self) -> bool:
+        return self.address.startswith(("rest:", "s3:"))
 
     @property
     def _relay(self) -> line.PinnedTls | None:
@@ -165,7 +170,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                     if text := self._without_secrets(output.decode(errors="replace").strip()):
                         last_lines.append(text)
                         log(text)
-                    if failures.is_failed_upload(text):
+                    if failures.is_failed_upload(text) or failures.has_lost_ssh(text):
                         raise self.error(text)
                 if await process.wait():
                     raise self.error("\n".join(last_lines))
@@ -179,7 +184,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         if error := self._connection_error(lines):
             return error
         if "invalid lock file" in text:
-            return RepositoryLocked(
+            return InvalidLock(
                 f"{prefix} has a lock that can't be read; 'pvesm repair {self.storage}' removes it once it "
                 "is 30 minutes old, and so does the next backup"
             )
@@ -199,7 +204,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         if "config file has zero size" in text or "config or key" in cause:
             return ResticError(f"{prefix}: the file 'config' in '{self.address}' is damaged; put a copy back")
         reason = failures.without_retry(cause)
-        if failures.shows_bad_file(cause, is_local=self.directory is not None):
+        if failures.shows_bad_file(cause, is_http=self._is_http):
             damaged = Damaged(f"{prefix} is damaged ({reason}); run 'pvesm repair {self.storage}'")
             damaged.reason = reason
             return damaged
@@ -225,7 +230,9 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             return ResticError(
                 f"{prefix}: '{server.host}' refuses {who}; check 'username' and 'server-password'"
             )
-        if failures.shows_bad_line(lines) or ("unexpected EOF" in cause and "too short" not in cause):
+        if failures.shows_bad_line(lines) or (
+            self._is_http and cause.endswith("EOF") and "short" not in cause
+        ):
             reason = failures.without_retry(cause)
             return LineDown(f"{prefix}: the connection to '{server.host}' has failed ({reason})")
         return None

@@ -70,10 +70,11 @@ CONNECT_DEADLINE_S = 20.0
 TRIAL_CONNECT_S = 4
 """How long a user waits to learn that new settings reach no server."""
 CHECK_EVERY_S = 60.0
-FAILED_CHECKS = 3
+FAILED_CHECKS = 5
 """How many connection checks in a row must fail before a running operation is cancelled.
 
-A single check may fail just because a backup saturates the network link.
+A single check may fail just because a backup saturates the network link. And the work itself waits
+four minutes for a line that is down.
 """
 
 
