@@ -75,6 +75,21 @@ def answers(address: str, port: int) -> bool:
 
 
 @pytest.mark.usefixtures("network")
+def test_the_ports_stay_muted_when_a_forced_reboot_closes_the_socket() -> None:
+    muting = Muting(held := Held())
+    muting.set([], [2049])
+    for descriptor in (held.kept[TABLE], muting._descriptor):
+        os.close(descriptor)
+    assert not answers("127.0.0.1", 2049)
+
+    muting = Muting(Held())
+    assert muting.obstacle() == ""
+    muting.set([], [2049])
+    muting.set([], [])
+    assert answers("127.0.0.1", 2049)
+
+
+@pytest.mark.usefixtures("network")
 def test_a_write_to_a_muted_port_waits_also_after_a_flush_of_all_rules() -> None:
     muting = Muting(Held())
     assert muting.obstacle() == "" and run("nft", "list", "tables") == ""

@@ -396,3 +396,15 @@ async def test_a_paused_node_that_shuts_down_kills_its_guests_and_disarms(
     await until(leaving.done)
     await until(lambda: node.world.device.received[-1] == "close")
     assert node.reads("cgroup.freeze") == "1"
+
+
+@pytest.mark.parametrize("leaving", [Leaving.POWER_OFF, Leaving.REBOOT])
+async def test_a_node_that_holds_writes_to_a_nas_is_reset_instead_of_shutting_down(
+    node: Node, monkeypatch: Patch, leaving: Leaving
+) -> None:
+    monkeypatch.setattr(lrm_module, "detect_exit_reason", AsyncMock(return_value=leaving))
+    node.world.cgroups.ports = (2049,)
+    await node.pauses()
+    async with cancelled_at_the_end(node.lrm.leave()):
+        await node.is_reset()
+    assert node.muted == [2049]

@@ -188,6 +188,7 @@ class Lrm:
         self._is_ending = True
         await self._wait_until(self._is_waiver_settled, LEAVE_S[Leaving.RESTART])
         await self._linger(Going.DAEMON if leaving is Leaving.RESTART else Going.NODE)
+        self._drop_held_writes()
         if not self._guard.armed:
             return
         if self._guard.is_resetting or not self._released:
@@ -515,6 +516,14 @@ class Lrm:
             self._guard.reset_node(reason)
         elif self._leaving in (Leaving.REBOOT, Leaving.POWER_OFF):
             self._has_given_up |= self._pausing.give_up()  # frozen guests can't shut down
+            self._drop_held_writes()
+
+    def _drop_held_writes(self) -> None:
+        """Reset the node if it has paused a guest on a shared storage. A shutdown would send its writes."""
+        if self._pausing.holds_writes and not self._guard.is_resetting:
+            self._guard.reset_node(
+                "HA ends here, and its paused guests' writes to a shared storage still wait."
+            )
 
     def _leavers(self) -> list[str]:
         """Returns the nodes whose leaving forces this node to disarm its watchdog. It may be one of them."""

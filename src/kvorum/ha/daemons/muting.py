@@ -10,6 +10,9 @@ to a file server. So this module drops the frames from containers' cards, and al
 The tables have the flag ``owner``. No other program can change them, and ``nft flush ruleset`` skips them.
 They end with their netlink socket, so systemd holds that open while pve-ha-lrm restarts. nft(8) would end,
 and take the socket with it, so this module sends the messages itself (linux/netfilter/nf_tables.h).
+
+The ports' table also has the flag ``persist`` (Linux 6.9), and outlasts the socket. A forced reboot closes
+that, and then writes the kernel's cache out while the network is still up.
 """
 
 from __future__ import annotations
@@ -34,7 +37,7 @@ _FIRST = -1000
 _NFTABLES = 10
 _NEW_TABLE, _DELETE_TABLE, _NEW_CHAIN, _NEW_RULE = (_NFTABLES << 8 | each for each in (0, 2, 3, 6))
 _BATCH_BEGIN, _BATCH_END = 16, 17
-_OWNER = 2
+_OWNER, _PERSIST = 2, 4
 _INPUT_NAME, _PROTOCOL = 6, 16
 """Keys of the expression ``meta``."""
 _TRANSPORT_HEADER, _REGISTER, _VERDICT_REGISTER, _DROP = 2, 1, 0, 0
@@ -103,7 +106,11 @@ def _tables(cards: Collection[str], ports: Collection[int]) -> Iterator[_Message
 def _table(family: int, hook: int, matches: Collection[bytes]) -> Iterator[_Message]:
     """Yields the messages that replace a table with one that drops the ``matches``, or with none."""
     named = netlink.netfilter_header(family) + attribute(1, TABLE)
-    create = (_NEW_TABLE, netlink.CREATE, named + _number(2, _OWNER))
+    create = (
+        _NEW_TABLE,
+        netlink.CREATE,
+        named + _number(2, _OWNER | _PERSIST if family == _INET else _OWNER),
+    )
     yield create  # a missing table can't be deleted
     yield _DELETE_TABLE, 0, named
     if not matches:

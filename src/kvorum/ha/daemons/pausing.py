@@ -84,6 +84,11 @@ class Pausing:
         return self._freezer.is_whole
 
     @property
+    def holds_writes(self) -> bool:
+        """Whether a paused guest has a shared volume. Its last writes may wait behind the mute."""
+        return any(each.guest.ports for each in self._freezer.paused.values())
+
+    @property
     def obstacle(self) -> str:
         """Why this node would be reset instead of pausing, as a sentence; otherwise empty."""
         if self._listed.obstacle:
@@ -218,8 +223,9 @@ class Pausing:
         try:
             for vmid in list(freezer.paused):
                 freezer.kill(vmid)
-            is_shared = any(each.guest.ports for each in freezer.paused.values())
-            return freezer.is_whole and not (is_shared or any(map(freezer.has_remains, freezer.paused)))
+            return freezer.is_whole and not (
+                self.holds_writes or any(map(freezer.has_remains, freezer.paused))
+            )
         except OSError as error:
             self._complain(f"can't end this node's paused guests: {error}")
             return False
