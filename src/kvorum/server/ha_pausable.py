@@ -8,6 +8,7 @@ This module also repairs a resumed guest whose shared disk has not outlasted the
 from __future__ import annotations
 
 import re
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -21,7 +22,8 @@ from kvorum.core.cgroup import CGROUPS
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.paths import Paths
-from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.configs import parse_config
 from kvorum.guests.container_config import ContainerConfig
@@ -43,6 +45,8 @@ _REACHING_ARGS = re.compile(r"(?<!\S)--?(drive|blockdev|hd[a-d]|fsdev|virtfs)\b|
 _REACHING_LINES = ("lxc.net.", "lxc.include", "lxc.namespace.", "lxc.mount.fstab")
 _RETRIES, _RETRIES_S = 5, 300.0
 """How often QEMU may repeat a failed request in so many seconds. After an outage, SMB fails it once more."""
+_AFTERMATH_S = 3600
+"""A later error is not blamed on the outage, because a guest that copes with it would be stopped."""
 
 
 class CannotPause(KvorumError):
@@ -55,8 +59,8 @@ class PausableGuests:
     def __init__(self, manager: GuestManager, volumes: ContainerVolumes, paths: Paths) -> None:
         self._manager = manager
         self._volumes = volumes
-        self._retries: dict[int, list[float]] = {}
-        """When each VM was resumed after a disk's error."""
+        self._retries: dict[int, list[tuple[int, float]]] = {}
+        """For each VM that was resumed after a disk's error: after which outage, and when."""
         self._has_cgroups = paths == Paths.system() and (CGROUPS / "cgroup.controllers").exists()
 
     def describe(self, sid: str, *, is_active: bool) -> Pausable:
@@ -115,9 +119,10 @@ class PausableGuests:
             return ""  # QEMU may report an error after the guest has gone on
         if manager.running(vmid) is not guest or manager.gate.pause_of(vmid):
             return ""
-        retries = [at for at in self._retries.pop(vmid, ()) if clock.now() - at < _RETRIES_S]
+        recent = (each for each in self._retries.pop(vmid, ()) if clock.now() - each[1] < _RETRIES_S)
+        retries = [each for each in recent if each[0] == outage.lost_at]
         if guest.status == "io-error" and len(retries) < _RETRIES:
-            self._retries[vmid] = [*retries, clock.now()]
+            self._retries[vmid] = [*retries, (outage.lost_at, clock.now())]
             await manager.resume(vmid, origin=Origin.HA, skiplock=True)
             return f"goes on, because its storage answers again ({error.reason})"
         await manager.stop(vmid, origin=Origin.HA)
@@ -125,13 +130,16 @@ class PausableGuests:
 
     def _errors_since(self, guest: Running, outage: Outage) -> Iterator[IoError]:
         """Yields the disk errors of a guest that has not restarted since the outage. A full disk has none."""
+        until = outage.ended_at + _AFTERMATH_S
         if (vm := self._manager.vm(guest.vmid)) is not None and vm.record.running_since < outage.ended_at:
-            errors = filter(None, (vm.io_error, vm.passed_error))
-            yield from (error for error in errors if error.at >= outage.lost_at and not error.is_full)
+            # An error that still stops the VM may be from the pause before this one.
+            passed = vm.passed_error if vm.passed_error and vm.passed_error.at >= outage.lost_at else None
+            errors = filter(None, (vm.io_error, passed))
+            yield from (error for error in errors if error.at < until and not error.is_full)
         elif isinstance(guest, RunningContainer) and guest.running_since < outage.ended_at:
             attachment = self._volumes.in_use(guest.vmid)
-            for entry in attachment.record.entries if attachment is not None else ():
-                if entry.device and devices.error_count(entry.device):
+            for entry in attachment.record.entries if attachment is not None and time.time() < until else ():
+                if entry.device and not entry.read_only and devices.error_count(entry.device):
                     yield IoError(key=entry.key, volume=entry.volume, cause="file system error", at=0.0)
 
     def has_remains(self, vmid: int) -> bool:
@@ -156,7 +164,7 @@ def ports(config: GuestConfig, storages: Storages) -> set[int]:
             raise CannotPause(
                 f"A pause would not hold back what {config.label} writes to storage '{storage}': {error}."
             ) from None
-        if _misses_errors(config, config.disks[key], waits=kind.capabilities.waits):
+        if _misses_errors(config, key, waits=kind.capabilities.waits):
             raise CannotPause(
                 f"{config.label} might not notice that a pause has failed its writes to '{key}' on "
                 f"storage '{storage}'."
@@ -164,12 +172,14 @@ def ports(config: GuestConfig, storages: Storages) -> set[int]:
     return found
 
 
-def _misses_errors(config: GuestConfig, disk: Disk, *, waits: bool) -> bool:
+def _misses_errors(config: GuestConfig, key: str, *, waits: bool) -> bool:
     """Returns whether a guest could go on after a failed write. For ``waits``, see ``Capabilities``."""
+    disk = config.disks[key]
     if waits:  # only lost locks fail a write, and then all later ones and each flush
         return ignores_flushes(disk)
     stops = all(disk.options.get(key, "stop") == "stop" for key in ("werror", "rerror"))
-    return isinstance(config, ContainerConfig) or uses_page_cache(disk) or not stops
+    is_qemus_disk = not (isinstance(config, ContainerConfig) or key in STATE_DISKS)
+    return not (is_qemus_disk and stops) or uses_page_cache(disk)
 
 
 def _shared_disks(config: GuestConfig, storages: Storages) -> dict[str, str]:

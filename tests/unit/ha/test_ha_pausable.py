@@ -18,6 +18,7 @@ from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation
 from kvorum.ha.status.reports import Outage
 from kvorum.qemu.io_errors import IoError
+from kvorum.server import ha_pausable
 from kvorum.server.ha_pausable import CannotPause, PausableGuests, ports
 from kvorum.storage import Storages
 from kvorum.storage.mounts import Mounts
@@ -101,6 +102,8 @@ def test_a_guest_that_writes_only_to_its_node_needs_no_muted_port(node: Node, fo
         ("qemu-server", f"{ON_NFS},cache=unsafe\n", "might not notice"),
         ("qemu-server", f"{ON_SMB},cache=writeback\n", "might not notice"),
         ("qemu-server", f"{ON_SMB},werror=report\n", "might not notice"),
+        ("qemu-server", "efidisk0: smb:100/vm-100-disk-0.raw\n", "might not notice"),
+        ("qemu-server", "tpmstate0: smb:100/vm-100-disk-0.raw\n", "might not notice"),
         ("lxc", "rootfs: smb:100/vm-100-disk-0.raw\n", "might not notice"),
         ("qemu-server", "scsi1: /dev/disk/by-id/wwn-1\n", "'scsi1'"),
         ("qemu-server", "hostpci0: mapping=card\n", "'hostpci0'"),
@@ -232,12 +235,21 @@ async def test_a_vm_that_an_error_has_paused_is_resumed_and_stopped_only_if_that
     [
         lambda it: setattr(it.vm, "passed_error", error("scsi1")),
         lambda it: setattr(it.vm, "passed_error", error(at=999.0)),
+        lambda it: setattr(it.vm, "passed_error", error(at=9000.0)),
         lambda it: it.vm.configure_mock(io_error=error(is_full=True), passed_error=None, status="io-error"),
         lambda it: it.vm.configure_mock(io_error=error(), passed_error=None),
         lambda it: setattr(it.vm.record, "running_since", 1305.0),
         lambda it: setattr(it.manager.gate.pause_of, "return_value", "paused by HA"),
     ],
-    ids=["a local disk", "an old error", "a full storage", "a late report", "restarted", "paused again"],
+    ids=[
+        "a local disk",
+        "an old error",
+        "hours later",
+        "a full storage",
+        "a late report",
+        "restarted",
+        "paused again",
+    ],
 )
 async def test_an_error_that_the_pause_has_not_left_stops_no_vm(resumed: Resumed, change) -> None:
     resumed.vm.passed_error = error()
@@ -251,10 +263,19 @@ async def test_a_container_whose_shared_volume_has_errors_is_stopped(
     config = parse_config(100, ROOT + "mp0: nfs:100/vm-100-disk-1.raw,mp=/data\n", "nodes/n1/lxc/100.conf")
     container = Mock(RunningContainer, vmid=100, config=config, running_since=900.0)
     resumed.manager.running.return_value, resumed.manager.vm.return_value = container, None
-    entries = [SimpleNamespace(key=key, device=key, volume="") for key in ("rootfs", "mp0")]
+    entries = [SimpleNamespace(key=key, device=key, volume="", read_only=False) for key in ("rootfs", "mp0")]
     resumed.volumes.in_use.return_value.record.entries = entries
     errors = {"rootfs": 1, "mp0": 0}
     monkeypatch.setattr(devices, "error_count", errors.get)
     assert await resumed.repairs() == (0, 0)
     errors["mp0"] = 1
+    assert await resumed.repairs() == (0, 0), "the outage was long ago"
+    monkeypatch.setattr(ha_pausable, "time", SimpleNamespace(time=lambda: OUTAGE.ended_at + 60))
     assert await resumed.repairs() == (0, 1)
+
+
+async def test_a_link_that_flaps_gets_its_vm_resumed_after_each_pause(resumed: Resumed) -> None:
+    resumed.vm.io_error, resumed.vm.status = error(), "io-error"
+    for number in range(8):
+        await resumed.guests.repair(100, Outage(OUTAGE.ended_at + 10 * number, OUTAGE.ended_at + 100))
+    assert (resumed.manager.resume.await_count, resumed.manager.stop.await_count) == (8, 0)

@@ -199,7 +199,7 @@ class GuestAgent(Participant):
 
     def _log_outage(self, outage: Outage | None) -> None:
         """Write each guest whose pause has just ended to the cluster's log."""
-        before, self._outage = self._outage, outage
+        before, self._outage = self._outage, outage or self._outage  # a restarted LRM knows none
         if outage is None or outage == before or time.time() - outage.ended_at > reports.TTL_S:
             return  # an earlier pvedaemon has seen an older outage
         known = (*before.resumed, *before.taken) if before and before.lost_at == outage.lost_at else ()
