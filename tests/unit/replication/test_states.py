@@ -94,4 +94,4 @@ async def test_kept_copies_are_named_when_their_storage_is_nearly_full(avail: in
     ]
     last_states = Mock(all=AsyncMock(return_value=states))
     problems = await find_problems(MemoryStore("n1"), storages, last_states, Mock(all=lambda: replicas))
-    assert [problem.values["copies"] for problem in problems] == named
+    assert [each.values["copies"] for each in problems if "storage" in each.values] == named

@@ -32,15 +32,15 @@ _BAD_LINE = re.compile(
     re.IGNORECASE,
 )
 _BAD_FILE = re.compile(
-    r"ciphertext verification failed|(decrypting|decompressing) blob .* failed|(invalid|wrong) data returned"
+    r"ciphertext verification failed|(decrypting|decompressing) blob .{1,200} failed|(invalid|wrong) data returned"
     r"|invalid hash|too.short|response \(416\)|range is not satisfiable|not found in (repository|snapshot)"
-    r"|<data/\w+>.*(does not exist|no such file)"
+    r"|<data/\w{1,64}>.{0,1000}(does not exist|no such file)"
 )
-_ENDS_EARLY = re.compile(r"<data/\w+>.*(EOF|input/output error)")
+_ENDS_EARLY = re.compile(r"<data/\w{1,64}>.{0,1000}(EOF|input/output error)")
 _BAD_LOGIN = re.compile(
     r"response \(40[13]\)|Access Denied|Access Key Id|signature we calculated", re.IGNORECASE
 )
-_RETRY = re.compile(r".* returned error, retrying after \S+ ")
+_RETRY = " returned error, retrying after "
 
 
 class ResticError(StorageError):
@@ -103,12 +103,12 @@ def decisive(lines: list[str]) -> str:
 
 def is_retry(line: str) -> bool:
     """Returns whether restic says that it tries a request again, which it may do for 15 minutes."""
-    return _RETRY.match(line) is not None
+    return _RETRY in line
 
 
 def without_retry(line: str) -> str:
     """Returns the error in a line that announces a further try."""
-    return _RETRY.sub("", line)
+    return line.partition(_RETRY)[2].partition(" ")[2] or line
 
 
 def is_failed_upload(line: str) -> bool:
