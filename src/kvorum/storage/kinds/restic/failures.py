@@ -32,9 +32,9 @@ _BAD_LINE = re.compile(
     re.IGNORECASE,
 )
 _BAD_FILE = re.compile(
-    r"ciphertext verification failed|(decrypting|decompressing) blob .{1,200} failed|(invalid|wrong) data returned"
-    r"|invalid hash|too.short|response \(416\)|range is not satisfiable|not found in (repository|snapshot)"
-    r"|<data/\w{1,64}>.{0,1000}(does not exist|no such file)"
+    r"ciphertext verification failed|(decrypting|decompressing) blob .{1,200} failed"
+    r"|(invalid|wrong) data returned|invalid hash|too.short|response \(416\)|range is not satisfiable"
+    r"|not found in (repository|snapshot)|<data/\w{1,64}>.{0,1000}(does not exist|no such file)"
 )
 _ENDS_EARLY = re.compile(r"<data/\w{1,64}>.{0,1000}(EOF|input/output error)")
 _BAD_LOGIN = re.compile(
