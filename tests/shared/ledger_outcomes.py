@@ -153,6 +153,10 @@ class Outcomes:
                     yield f"'{name}' has the marks {sorted(outdated)}, but {vmid} left {sorted(marks)} there"
                 if seen.node and uuid != _uuid(seen) and "go-back" in entry["actions"]:
                     yield f"'{name}' is offered to {vmid}, but has the disks of another guest with that id"
+            there = (each for each in self._ledger.holdings if (each.vmid, each.node) == (vmid, node))
+            newest = max((mark for _, mark in marks), default=0)
+            if any(each.kind == "restore-point" and each.mark > newest for each in there):
+                self._left.pop((vmid, node), None)  # what the node keeps later is that replica
 
     def _disks(self, vmid: int) -> list[Holding]:
         return [each for each in self._ledger.holdings if (each.kind, each.vmid) == ("disk", vmid)]
