@@ -43,7 +43,9 @@ class Export(Parameters):
 
 
 class Delete(Parameters):
-    archive: str = Field(pattern=r"[^,;\s]", max_length=8192, description="The backups' names, with commas.")
+    archive: str = Field(
+        pattern=r"^[,;\s]*[^,;\s].*", max_length=8192, description="The backups' names, with commas."
+    )
     storage: StorageName
 
 

@@ -17,6 +17,7 @@ from storage_api import World
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
+from kvorum.core.programs import Ending
 from kvorum.keep.permit import NOTHING, NotPermitted
 from kvorum.storage import StorageError, old_keys
 from kvorum.storage.kinds.pbs import keyring
@@ -200,7 +201,8 @@ async def test_a_failed_connection_names_its_cause(world, tmp_path, monkeypatch,
     (tmp_path / "restic").write_text(f"#!/bin/sh\nexec >&2\n{script}")
     (tmp_path / "restic").chmod(0o700)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    monkeypatch.setattr(storage, "CONNECT_DEADLINE_S", 2)
+    # The script ignores SIGINT if the tests run in the background.
+    monkeypatch.setattr("kvorum.storage.kinds.restic.repository.ENDING", Ending())
     with pytest.raises(StorageError, match=cause):
         await add(world, "sftp:me@127.0.0.1:/vault")
 

@@ -61,7 +61,7 @@ DELETIONS = {
         /kvorum/cluster/update/package /kvorum/nodes/{node}/(update-package|file-restore/transfers/{id})
         /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|root-mail|templates)
         /kvorum/nodes/{node}/(backup-copies(/task)?|backup-exports/{id}|vm-images/{image})
-        /kvorum/nodes/{node}/(protect|backup-job)/task
+        /kvorum/nodes/{node}/(protect|backup-job)/task /kvorum/cluster/settings
         /nodes/{node}/(certificates/.*|disks/.*|network|tasks/{upid}|storage/{storage}/.*)
         /nodes/{node}/(qemu|lxc)/{vmid}/snapshot/{snapname}
         /kvorum/snapshot-jobs/{id} /kvorum/nodes/{node}/snapshot-jobs/{id}/snapshots /kvorum/cluster/openings

@@ -16,6 +16,7 @@ from way_back import after_hours, back_up, codes, entries, go_back, plan, snapsh
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.guests import snapshot_tree as tree
 from kvorum.lifecycle import power as lifecycle
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.snapshots.disks import Disks
 from kvorum.operations.snapshots.snapshots import Snapshots
 from kvorum.operations.snapshots.undo import Expiry
@@ -204,7 +205,8 @@ async def test_an_interrupted_way_back_is_completed_as_planned(three_nodes):
         with pytest.raises(TaskFailed, match="only partly"):
             await go_back(nodes, point)
     await nodes["n2"].restart_daemon()
-    await until(lambda: not nodes.config(100).lock)
+    manager = nodes["n2"].service(GuestManager)
+    await until(lambda: not nodes.config(100).lock and manager.running(100) and not manager.gate.busy(100))
     assert (nodes.read(100), nodes.config(100).text("name")) == (1, "later")
     (kept,) = (each["id"] for each in await entries(nodes) if "expires" in each)
     await go_back(nodes, kept)
