@@ -34,7 +34,7 @@ from kvorum.ha.manager.round import Round
 from kvorum.ha.model import NodeState, Status
 from kvorum.ha.simulate import host
 from kvorum.ha.simulate.faults import walk
-from kvorum.ha.simulate.walk import Shape, Violation
+from kvorum.ha.simulate.walk import Shape, Violation, World
 from kvorum.placement.board import Board
 from kvorum.placement.model import Fit
 from kvorum.replication.records import contents
@@ -89,6 +89,14 @@ def trust_a_failed_fence_agent(patch: Patch) -> None:
         "ended",
         lambda self, node, version, *, switched_off: ended(self, node, version, switched_off=True),
     )
+
+
+def switch_off_a_node_that_is_back(patch: Patch) -> None:
+    patch.setattr(World, "cancels_agent", lambda self, source, name, version: False)
+
+
+def never_end_a_pause(patch: Patch) -> None:
+    patch.setattr(Liveness, "may_end_pause", lambda self, now, version, *, is_unprotected: False)
 
 
 def trust_a_power_off_forever(patch: Patch) -> None:
@@ -213,7 +221,9 @@ MUTATIONS = [
     Mutation(rely_on_the_device_without_asking, DEVICE),
     Mutation(trust_a_failed_fence_agent, AGENTS),
     Mutation(trust_a_power_off_forever, AGENTS),
+    Mutation(switch_off_a_node_that_is_back, AGENTS),
     Mutation(wait_too_short, FAST),
+    Mutation(never_end_a_pause, replace(FAST, pauses=True)),
     Mutation(trust_in_guests_without_a_watchdog, first=280),
     Mutation(disarm_on_unconfirmed_state, DEVICE),
     Mutation(use_a_replica_of_earlier_disks, REPLICAS, first=300),

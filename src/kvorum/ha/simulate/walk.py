@@ -339,9 +339,7 @@ class World:
 
         def end() -> None:
             host = self.hosts[name]
-            record, view = source.files().records.get(name), self.store.views[source.name]
-            cancelled = record is None or record.version != version or view is None or not view.quorate
-            if fails or cancelled or not source.power or source.frozen:
+            if fails or self.cancels_agent(source, name, version) or not source.power or source.frozen:
                 on_end(False)
                 return
             self.check_watchdog(host)
@@ -353,6 +351,11 @@ class World:
             on_end(True)
 
         self.at(self.rng.uniform(*AGENT_SECONDS), end)
+
+    def cancels_agent(self, source: Host, name: str, version: int) -> bool:
+        """Returns whether ``source`` has ended the fence agent that it runs for the node ``name``."""
+        record, view = source.files().records.get(name), self.store.views[source.name]
+        return record is None or record.version != version or view is None or not view.quorate
 
     def power_off(self, host: Host) -> None:
         """Switch a node off."""
