@@ -151,6 +151,17 @@ FAULTS = {
     "a snapshot is cloned while the VM writes to a disk that was read-only": """
         create; read-only; snapshot; write; read-only; write; power
     """,
+    "a failover finds a disk that has got another key": """
+        create; snapshot; write; replicate rules=3; write; detach; attach key=scsi2; fail-over; switch-on
+        replicate; roll-back
+    """,
+    "a failover finds a disk that has taken the key of another": """
+        create; add-disk key=scsi2; replicate; detach key=scsi1; add-disk key=scsi1; detach key=scsi2
+        delete-disk key=unused1; attach key=scsi2; fail-over way=copy; switch-on; replicate
+    """,
+    "HA fails a guest over whose disk has got another key": """
+        create; replicate; detach; attach key=scsi2; ha-fail-over; switch-on; replicate
+    """,
     "going back to a backup keeps raw disks": "create two=0 qcow2=0; back-up; write; go-back",
 }
 """Each of these is the shortest way to a loss that Kvorum must prevent."""

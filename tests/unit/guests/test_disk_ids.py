@@ -77,6 +77,14 @@ async def test_a_copy_counts_as_long_as_the_disks_history_goes_on(copied: tuple[
     assert not guest.counts(copy), "the volume that the move has left behind is outdated"
 
 
+async def test_a_copy_follows_its_disk_to_another_key(copied: tuple[Guest, Announced]) -> None:
+    guest, copy = copied
+    await guest.become(f"virtio0: {DISK}\n")
+    assert guest.counts(copy) == bool(copy.ids), "a name alone is too weak for that"
+    await guest.become(f"scsi0: {OTHER}\nvirtio0: {DISK}\n")
+    assert not guest.counts(copy), "a new disk has taken the former key"
+
+
 @pytest.mark.parametrize("way", ["destroyed disk", "rewritten", "failover", "destroyed VM", "damaged file"])
 async def test_a_copy_does_not_count_for_other_content_under_the_same_name(
     copied: tuple[Guest, Announced], way: str

@@ -71,6 +71,16 @@ def test_the_list_of_copies_ignores_a_clock_that_has_stepped_back() -> None:
     assert [copy.node for copy in survey.copies] == ["n3", "n2"] and survey.newest.node == "n3"
 
 
+def test_a_copy_lacks_the_new_disk_that_has_taken_the_key_of_one_of_its_disks() -> None:
+    copy = KeptCopy(
+        id="a", kind="replica", node="n2", volumes={"scsi0": (DISK, "")}, moved={"scsi1": "scsi0"}
+    )
+    survey = Survey(
+        100, "n2", ("scsi0", "scsi1"), (), {"n2": Holding(copies=(copy,))}, ["n1"], (), (), "n1", 9
+    )
+    assert survey.lacks(copy) == ["scsi0"] and survey.choice_at_start() is None
+
+
 def test_a_stale_source_warns_that_its_guest_may_have_failed_over() -> None:
     survey = Survey(100, "n1", (), (), {"n1": Holding()}, ["n2"], (), (), "n1", 100, is_stale=True)
     assert "it will use them; node 'n2' is unknown: the VM may have moved there" in survey.summary()

@@ -20,6 +20,7 @@ from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
+from kvorum.guests.configs import parse_config
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import config_file, missing_folders
 from kvorum.interface import TaskLog
@@ -39,7 +40,7 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
-from kvorum.store import Edit, Store, edit_files
+from kvorum.store import Edit, File, Store, edit_files
 
 ROOT = "root@pam"
 MIN_PUBLISH_INTERVAL_S = 1.0
@@ -247,8 +248,7 @@ class Failovers:
             if file is None or failover.unfinished(store, vmid) != record:
                 return
             replica = await self._receiver.replicas.current(record.job)
-            point = replica.newest if replica is not None else None
-            if replica is None or point is None or not record.volumes.keys() <= point.disks.keys():
+            if replica is None or not record.volumes.keys() <= _keys_of(store, file, replica):
                 raise ReplicationError(f"the replica of job {record.job} is no longer complete")
             copy = LocalCopy.of_replica(replica)
             await self._promoter.run(
@@ -322,3 +322,11 @@ class Failovers:
     async def _forget(self, record: Failover) -> None:
         await edit_files(self._store, lambda edit: primary.forget(edit, record), who=ROOT)
         self._switched_at.pop(record.vmid, None)
+
+
+def _keys_of(store: Store, file: File, replica: Replica) -> set[str]:
+    """Returns the keys of a replica's disks, and those under which its guest has them now."""
+    if replica.newest is None or (copy := contents.copy_of(replica)) is None:
+        return set()
+    needs = contents.read_needs(store, parse_config(replica.vmid, file.text, file.path))
+    return {*replica.newest.disks, *(contents.held(needs, copy) if needs is not None else ())}

@@ -178,13 +178,12 @@ class Inventory:
             not same_guest(replica, needs) or self._receiver.is_earlier(replica)
         )
         replica = sealed(replica, sync.until or 0.0) if base else replica
-        return [
+        copies = [
             KeptCopy(
                 id=point.id, kind="replica" if point is replica.newest else "restore-point", node=store.node,
                 at=point.at, job=replica.job, source=replica.source, identity=replica.identity,
                 volumes={key: (volume, point.snapshot) for key, volume in point.disks.items()},
-                is_foreign=is_foreign, is_outdated=needs is not None and _is_outdated(replica, point, needs),
-                size=size, is_extra=point.extra, state=point.state_with(),
+                is_foreign=is_foreign, size=size, is_extra=point.extra, state=point.state_with(),
                 session=session if point is replica.newest else "",
                 base=base.id if base and point is replica.newest else "",
                 is_ahead=point.id == point.session and not sync.until,
@@ -193,6 +192,7 @@ class Inventory:
             )
             for point, size in zip(replica.points, space(replica).values(), strict=True)
         ]  # fmt: skip
+        return [_compared(copy, replica, p, needs) for copy, p in zip(copies, replica.points, strict=True)]
 
     def _unlisted(
         self, vmid: int, disks: Mapping[str, str], replicas: Iterable[Replica], states: Iterable[LastState]
@@ -249,9 +249,15 @@ def _are_the_sources_files(stamps: Mapping[str, Stamp], replicas: Iterable[Repli
     return any(key in stamps and stamps[key].is_of(stamp) for key, stamp in earlier)
 
 
-def _is_outdated(replica: Replica, point: Point, needs: contents.Needs) -> bool:
-    copy = contents.copy_of(msgspec.structs.replace(replica, points=(point,)))
-    return copy is not None and contents.held(needs, copy).keys() != needs.disks.keys() & point.disks.keys()
+def _compared(copy: KeptCopy, replica: Replica, point: Point, needs: contents.Needs | None) -> KeptCopy:
+    """Returns a restore point's copy with what has become of its disks."""
+    announced = contents.copy_of(msgspec.structs.replace(replica, points=(point,))) if needs else None
+    if needs is None or announced is None:
+        return copy
+    found = contents.keys_in(needs, announced)
+    replaced = (needs.disks.keys() - found.keys()) & (point.disks.keys() - found.values())
+    moved = {key: then for key, then in found.items() if key != then}
+    return msgspec.structs.replace(copy, is_outdated=bool(replaced), moved=moved)
 
 
 def _last_state_copy(state: LastState, node: str, needs: contents.Needs | None, gone: set[str]) -> KeptCopy:

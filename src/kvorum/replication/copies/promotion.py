@@ -19,6 +19,7 @@ import contextlib
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass
+from typing import NamedTuple
 
 import msgspec
 
@@ -125,17 +126,17 @@ class Promoter:
             _check_in_sync(store, copy, record)
         judge = CopyJudge(store, record.source)
         before = parse_config(vmid, file.text, file.path)
-        earlier, branch = _earlier_disks(store, before, copy, log)
-        # A guest that has no other node still has its disks here, and they keep their names.
-        named = copy.disks.keys() - earlier if record.source != store.node else set()
+        keys, earlier, branch = _paired_disks(store, before, copy, log)
         shared = contents.read_shared_storages(store)
-        named &= local_disks(before, shared).keys()
+        # A guest that has no other node still has its disks here, and they keep their names.
+        local = local_disks(before, shared) if record.source != store.node else {}
+        named = {key: then for key, then in keys.items() if key in local}
         copy = await self._prepare(copy, before, named, log)
         replica = copy.replica
         goes_back = replica is not None and not earlier and branch is None
         wanted = with_lost_snapshots(before, replica, shared) if replica and goes_back else before
-        held = carried.Holding() if replica is None else await self._holding(wanted, shared, replica)
-        disks = {key: disk for key, disk in copy.disks.items() if key not in earlier}
+        disks = {key: copy.disks[then] for key, then in keys.items()}
+        held = carried.Holding() if replica is None else await self._holding(wanted, shared, replica, keys)
         verdict = judge.verdict(wanted, disks, held.names)
         _warn(verdict, log)
         after = verdict.config.edit(contents.new_vmgenid_setting(verdict.config))
@@ -190,7 +191,7 @@ class Promoter:
         return with_points(judge, config, replica, points, expires=job is not None)
 
     async def _prepare(
-        self, copy: LocalCopy, config: GuestConfig, named: set[str], log: TaskLog
+        self, copy: LocalCopy, config: GuestConfig, named: Mapping[str, str], log: TaskLog
     ) -> LocalCopy:
         """Return a replica's volumes to the restore point, and name those in ``named`` like their disks."""
         if copy.replica is None:
@@ -208,7 +209,7 @@ class Promoter:
         return LocalCopy.of_replica(await self._names.lend(replica.job, config, named, log.warn))
 
     async def _holding(
-        self, config: GuestConfig, shared: Collection[str], replica: Replica
+        self, config: GuestConfig, shared: Collection[str], replica: Replica, keys: Mapping[str, str]
     ) -> carried.Holding:
         """Returns the snapshots that a replica has. The volumes have the last word, not the record."""
         volumes = StorageVolumes(self._storages, self._store)
@@ -220,7 +221,7 @@ class Promoter:
                 elif await volumes.exists(volume):
                     found = labels
             replica = with_labels(replica, volume, {name: labels[name] for name in labels if name in found})
-        return carried.holding(config, shared, replica)
+        return carried.holding(config, shared, replica, keys)
 
     async def tidy(self, record: Failover, log: TaskLog) -> bool:
         """Clean up after the commit, so that the guest's configuration and its volumes agree.
@@ -304,32 +305,43 @@ def _check_in_sync(store: Store, copy: LocalCopy, record: Failover) -> None:
         raise ReplicationError(f"the replica of job {record.job} no longer has the last writes of the VM")
 
 
-def _earlier_disks(
-    store: Store, config: GuestConfig, copy: LocalCopy, log: TaskLog
-) -> tuple[list[str], Branch | None]:
-    """Returns the keys under which a replica has another disk than the guest, and warns about them.
+class _Pairs(NamedTuple):
+    """Says what becomes of the disks of a copy."""
+
+    keys: Mapping[str, str]
+    """Maps each key under which the guest gets a disk to that disk's key in the copy."""
+    earlier: Sequence[str] = ()
+    """The copy's keys with disks that others have replaced. They become unused disks."""
+    branch: Branch | None = None
+    """Where the guest's history branches, if the copy is a replica of its present disks."""
+
+
+def _paired_disks(store: Store, config: GuestConfig, copy: LocalCopy, log: TaskLog) -> _Pairs:
+    """Pairs the disks of a replica with the guest's by their ids, and warns about those that differ.
 
     If the replica has none of the present disks, it is a whole earlier state of the guest. Only an
     administrator chooses such a replica, so its disks are used. That includes a replica from before a
     rollback that has spared some disks, such as read-only ones.
-
-    Also returns where the guest's history branches, if the copy is a replica of its present disks.
     """
     needs = contents.read_needs(store, config)
     if needs is None or copy.replica is None or (point := contents.copy_of(copy.replica)) is None:
-        return [], None
-    held = contents.held(needs, point)
-    outdated = needs.disks.keys() & copy.disks.keys() - held.keys()
-    keys = sorted(_other_disks(store, needs, point, outdated)) if held else []
-    for key in keys:
+        return _Pairs({key: key for key in copy.disks})
+    held = contents.keys_in(needs, point)
+    unpaired = copy.disks.keys() - held.values()
+    outdated = unpaired & needs.disks.keys()
+    earlier = sorted(outdated & held.keys() | _other_disks(store, needs, point, outdated)) if held else []
+    for key in earlier:
         log.warn(
             f"{key}: the replica has an earlier disk, which the {config.type.noun} keeps as an unused disk"
         )
-    if not held or outdated - {*keys}:
+    keys = {key: key for key in copy.disks if key in unpaired and key not in earlier} | held
+    if not held or outdated - {*earlier}:
         log.warn(f"the replica is from before the last restore, rollback or failover of {config.label}")
-        return keys, None
+        return _Pairs(keys, earlier)
     lacks = any(disk_ids.of(needs.ids, needs.disks[key]).id for key in needs.disks.keys() - held.keys())
-    return keys, Branch() if keys or lacks else Branch(point.state, point.at)
+    # A state describes the disks by their keys.
+    is_state = not earlier and not lacks and all(key == then for key, then in held.items())
+    return _Pairs(keys, earlier, Branch(point.state, point.at) if is_state else Branch())
 
 
 def _with_surplus_disks(config: GuestConfig, copy: LocalCopy, log: TaskLog) -> GuestConfig:

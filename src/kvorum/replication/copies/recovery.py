@@ -269,7 +269,7 @@ class Recoveries:
         source = "" if survey.primary == node else survey.primary
         incoming = [job.id for job in survey.jobs if job.target == node]
         job = copy.job if local.replica is not None else next(iter(incoming), copy.job)
-        volumes = {key: before.disks[key].file for key in survey.disks if key in copy.volumes}
+        volumes = {key: before.disks[key].file for key in survey.disks if key not in survey.lacks(copy)}
         record = Failover(
             vmid=vmid, job=job if source else "", source=source or node, target=node, at=local.at,
             lost_s=lost_s(self._lag_s(copy, source)), volumes=volumes if source else {},

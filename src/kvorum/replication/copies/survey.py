@@ -89,6 +89,8 @@ class KeptCopy(msgspec.Struct, frozen=True, kw_only=True):
     """For a restore point outside its job's replica: the job by whose rules it expires, if that exists."""
     last_state: str = ""
     """For a restore point in a failed primary's disks: the last state that has it until a replica does."""
+    moved: Mapping[str, str] = {}
+    """Maps the present key of each disk that has got another one since to its key in ``volumes``."""
 
     @property
     def is_in_replica(self) -> bool:
@@ -244,7 +246,7 @@ class Survey:
 
     def lacks(self, copy: KeptCopy) -> list[str]:
         """Returns the keys of the guest's local disks that a copy does not have."""
-        return sorted(set(self.disks) - copy.volumes.keys())
+        return sorted(set(self.disks) - (copy.volumes.keys() - copy.moved.values()) - copy.moved.keys())
 
     def _time(self, copy: KeptCopy) -> float:
         return math.inf if self.is_original(copy) else self.now if copy.session else copy.at

@@ -137,10 +137,17 @@ class Holding(msgspec.Struct, frozen=True):
     """The replica's volume for each local volume that these snapshots name."""
 
 
-def holding(config: GuestConfig, shared: Collection[str], replica: Replica) -> Holding:
-    """Returns which snapshots in ``config`` a replica has."""
+def holding(
+    config: GuestConfig, shared: Collection[str], replica: Replica, keys: Mapping[str, str] | None = None
+) -> Holding:
+    """Returns which snapshots in ``config`` a replica has.
+
+    ``keys`` maps each disk's key in ``config`` to its key in the replica, if these may differ.
+    """
     disks = replica.newest.disks if replica.newest else {}
     candidates = [name for name in (*disks.values(), *replica.kept) if _can_stand_alone(replica, name)]
+    if keys is not None:
+        disks = {key: disks[then] for key, then in keys.items()}
     names, volumes, by_volume = set(_complete(config)), {}, labels_of(config, shared)
     attached = {disk.file: key for key, disk in config.disks.items() if key in disks}
     for volume, labels in by_volume.items():

@@ -140,15 +140,26 @@ def read_needs(store: Store, config: GuestConfig) -> Needs | None:
     return needs(config, read_shared_storages(store), disk_ids.read(store, config.vmid), token)
 
 
+def keys_in(needs: Needs, copy: Announced) -> dict[str, str]:
+    """Maps the key of each disk of which a restore point has a copy to that copy's key.
+
+    The two differ for a disk that was detached since, and attached under another key.
+    """
+    if not same_guest(copy, needs):
+        return {}
+    found, by_id = {}, {id: key for key, id in copy.ids.items() if key in copy.disks}
+    for key, volume in needs.disks.items():
+        id = disk_ids.of(needs.ids, volume)
+        if key in copy.disks and id.matches(copy.ids.get(key, ""), copy.disks[key]):
+            found[key] = key
+        elif id.id and id.id in by_id:
+            found[key] = by_id[id.id]
+    return found
+
+
 def held(needs: Needs, copy: Announced) -> dict[str, str]:
     """Returns the part of ``needs.disks`` of which a restore point has a copy."""
-    return {
-        key: volume
-        for key, volume in needs.disks.items()
-        if key in copy.disks
-        and same_guest(copy, needs)
-        and disk_ids.of(needs.ids, volume).matches(copy.ids.get(key, ""), copy.disks[key])
-    }
+    return {key: needs.disks[key] for key in keys_in(needs, copy)}
 
 
 def complete(needs: Needs, vmid: int, copies: Iterable[Announced]) -> list[Announced]:

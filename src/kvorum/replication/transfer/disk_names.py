@@ -11,7 +11,7 @@ The caller holds the job's replica (``Receiver.exclusive``).
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Mapping
 from contextlib import AbstractAsyncContextManager
 
 from kvorum.core.errors import KvorumError
@@ -43,25 +43,28 @@ class DiskNames:
         self._storages, self._replicas, self._renames = storages, replicas, renames
 
     async def lend(
-        self, job: str, config: GuestConfig, keys: Collection[str], warn: Callable[[str], None]
+        self, job: str, config: GuestConfig, keys: Mapping[str, str], warn: Callable[[str], None]
     ) -> Replica:
-        """Name the volumes of the newest restore point like the disks ``keys`` in ``config``.
+        """Name the volumes of the newest restore point like their disks in ``config``.
 
+        ``keys`` maps a disk's key in ``config`` to its key in the restore point.
         Returns the replica's new record. A volume that can't get its disk's name keeps its own, with a
         warning. Raises ``KvorumError``.
         """
         point = (await self.settled(job)).newest
         if point is None:
             return await self._replica(job)
-        for key in sorted(point.disks.keys() & config.disks.keys() & {*keys}):
-            volume, disk = VolumeId.parse(point.disks[key]), config.disks[key].volume
+        for key, then in sorted(keys.items()):
+            if then not in point.disks or key not in config.disks:
+                continue
+            volume, disk = VolumeId.parse(point.disks[then]), config.disks[key].volume
             assert disk is not None, "the caller passes the keys of local disks"
             if key == TPM and self._storages.of(volume).format(volume) != "raw":
                 continue  # the guest gets a raw copy instead
             try:
                 if not await self._replicas.release(job, is_urgent=True):
                     raise ReplicationError("one of its replicas is being read")
-                kind, stamp = self._storages.of(volume), point.stamps.get(key)
+                kind, stamp = self._storages.of(volume), point.stamps.get(then)
                 name = await claim_name(self._renames, kind, config.vmid, disk, volume, stamp)
                 if name != volume:
                     await self._replicas.set_lent(job, True)

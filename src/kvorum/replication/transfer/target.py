@@ -633,7 +633,8 @@ class Receiver:
         async with self.closed(job, serving=serving):
             warnings: list[str] = []
             guest = parse_config((await self.replica(job)).vmid, config)
-            point = (await self.names.lend(job, guest, keys.split(), warnings.append)).newest
+            same_keys = {key: key for key in keys.split()}
+            point = (await self.names.lend(job, guest, same_keys, warnings.append)).newest
             return Lent(volumes=point.disks if point is not None else {}, warnings=tuple(warnings))
 
     async def remove(self, job: str, primary_node: str = "") -> None:
