@@ -64,10 +64,8 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.guest import GuestBackups
-from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.container.volumes.views import Views
 from kvorum.operations.restoring import RestoreOptions
 
 MIB, THREADS = 1 << 20, 2
@@ -97,9 +95,7 @@ class Bench:
         self.world = world
         self.node = node = world.nodes["n1"]
         self.points = node.points
-        holds = Holds(node.manager, node.storages, node.paths.state / "backups")
-        views = Views(node.paths.run / "views", node.paths.state / "views")
-        backups = GuestBackups(node.manager, node.storages, self.points, holds, views)
+        backups = node.services.get(GuestBackups)
         self.jobs = BackupJobs(node.manager, backups, News(), node.paths.state / "runs")  # type: ignore[arg-type]
         self.memory: dict[str, int] = {}
 

@@ -1,7 +1,8 @@
 """Measures backups of a running VM to a restic repository. Needs QEMU, restic and root, but no lab.
 
-Each round uses a new repository, and times three steps. ``first`` is a backup of the whole disk. ``next`` is
-a backup after 20 writes of 1 MiB at random offsets. ``restore`` restores that backup to a new disk.
+Each round uses a new repository, and measures the processor time of three steps. ``first`` is a backup of the
+whole disk. ``next`` is a backup after 20 writes of 1 MiB at random offsets. ``restore`` restores that backup
+to a new disk.
 
 The baseline runs plain restic on the disk's file, with a second repository that has the same key. Unlike
 Kvorum, it does not read its backups back.
@@ -16,10 +17,12 @@ import shutil
 import subprocess
 import tempfile
 from collections import defaultdict
+from collections.abc import Awaitable
 from pathlib import Path
 
 import msgspec
-from backup import DATA, MIB, RESTORED, THREADS, Bench, Lines, seconds, two_nodes
+from backup import DATA, MIB, RESTORED, THREADS, Bench, Lines, two_nodes
+from copy_cost import used_s
 from figures import median, show
 
 from kvorum.backup.restore.restore import Restores
@@ -31,6 +34,13 @@ from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage.kinds.restic.storage import ResticStorage
 
 WRITES = 20
+
+
+async def seconds(work: Awaitable[object]) -> float:
+    """Returns the processor time of all processes during ``work``."""
+    before = used_s()
+    await work
+    return used_s() - before
 
 
 async def change(bench: Bench, data_mib: int, rng: random.Random) -> list[int]:

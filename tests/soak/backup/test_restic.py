@@ -140,6 +140,22 @@ async def test_later_backups_read_only_changes_and_each_restores_alone(vault, mo
     await vault.check(*third, live=True)
 
 
+async def test_restic_skips_its_own_check_only_if_all_is_read_back(vault, tmp_path, monkeypatch):
+    (tmp_path / "restic").write_text(
+        f'#!/bin/sh\necho "$@" >>{tmp_path}/calls\nexec {shutil.which("restic")} "$@"\n'
+    )
+    (tmp_path / "restic").chmod(0o700)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    await vault.save()
+    assert "reading 16 MiB back" in vault.log.text
+    first = (tmp_path / "calls").read_text()
+    assert "mount" not in first.split()
+    assert ("--no-extra-verify" in first) == (vault.kind.repository.version() >= (0, 17))
+    vault.write_while_off(os.urandom(8 * MIB))
+    await vault.save()
+    assert "--no-extra-verify" not in (tmp_path / "calls").read_text().removeprefix(first)
+
+
 async def test_a_backup_stays_incremental_across_a_stop_and_a_start(vault):
     await vault.node.manager.start(100)
     await vault.save()

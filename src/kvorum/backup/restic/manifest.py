@@ -94,6 +94,14 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True):
         size = piece_size(disk.size, number)
         return Piece(device, number, size, disk.generations[number])
 
+    def piece_at(self, path: str) -> Piece | None:
+        """Returns the non-empty piece whose file has this path, if any."""
+        device, digits = path.partition("/")[0], path.rpartition("/")[2]
+        if device in self.disks and digits.isdecimal() and self.disks[device].has_data(int(digits)):
+            piece = self.piece(device, int(digits))
+            return piece if piece.path == path else None
+        return None
+
     def pieces(self) -> Iterator[Piece]:
         """Yields the non-empty pieces of all disks. Only these are stored as files."""
         for device, disk in self.disks.items():

@@ -1,4 +1,4 @@
-"""Provides random access to a backup in a repository, through ``restic mount``.
+"""Reads a backup in a repository: all of it as a ``stream``, and single pieces through ``restic mount``.
 
 This module uses blocking I/O. restic checks the hash of all data that it returns.
 """
@@ -12,7 +12,7 @@ import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Collection, Generator, Iterator
 from functools import partial
 from pathlib import Path
 from typing import TypeVar
@@ -21,6 +21,7 @@ from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.pieces import data_bytes
 from kvorum.backup.restic import manifest, sums
 from kvorum.backup.restic.manifest import EMPTY, Manifest, Piece
+from kvorum.backup.restic.stream import Stream
 from kvorum.backup.restic.sums import Sums
 from kvorum.backup.worker.archives import SendReport
 from kvorum.backup.worker.jobs import Content, Notice
@@ -36,6 +37,8 @@ from kvorum.storage.kinds.restic.failures import (
     RepositoryLocked,
     ResticError,
     has_lost_ssh,
+    is_about_content,
+    pack_in,
 )
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.repository import ENDING, LOCK_RETRY_S, LOCK_WAIT_S, Repository, Snapshot
@@ -100,12 +103,9 @@ class _Mount:
 
     def _begin(self) -> None:
         repository, lock_wait = self._repository, LockWait(self._repository, self._report)
-        # Without --no-lock, restic would try for minutes to lock a repository in a read-only directory.
-        is_read_only = repository.directory is not None and not os.access(repository.directory, os.W_OK)
-        options = ("--no-lock",) if is_read_only else ()
         while True:
             try:
-                self._stack.enter_context(_mounted(repository, self.folder, *options))
+                self._stack.enter_context(_mounted(repository, self.folder, *_lock_options(repository)))
             except InvalidLock:  # a restore can't wait until that lock expires
                 self._stack.enter_context(_mounted(repository, self.folder, "--no-lock"))
             except RepositoryLocked as error:
@@ -122,14 +122,39 @@ class _Mount:
         self._stack.close()
 
 
-class MountedBackup(PiecedBackup):
-    """A backup that is mounted with ``restic mount``. Its methods raise ``BackupError``."""
+def _lock_options(repository: Repository) -> tuple[str, ...]:
+    """Without --no-lock, restic would try for minutes to lock a repository in a read-only directory."""
+    is_read_only = repository.directory is not None and not os.access(repository.directory, os.W_OK)
+    return ("--no-lock",) if is_read_only else ()
 
-    def __init__(self, snapshot: Snapshot, mount: _Mount, report: SendReport) -> None:
+
+class MountedBackup(PiecedBackup):
+    """A backup that is mounted when a single file is read. Its methods raise ``KvorumError``.
+
+    ``known`` is the backup's manifest, if the caller has read it.
+    """
+
+    def __init__(self, snapshot: Snapshot, known: Manifest | None, mount: _Mount, report: SendReport) -> None:
         self._snapshot, self._mount, self._report = snapshot, mount, report
-        self._folder = mount.folder / "ids" / snapshot.id[:8]
-        self.manifest = manifest.parse(self._read_file(manifest.FILE), str(snapshot))
+        self._folder = mount.folder / snapshot.id
+        self._stream = Stream(snapshot, *_lock_options(snapshot.repository))
+        self._lost_packs = set[str]()
+        self.manifest = known or manifest.parse(self._read_file(manifest.FILE), str(snapshot))
         self.sizes = self.manifest.sizes
+
+    def in_bulk(self, devices: Collection[str]) -> Generator[tuple[str, int, bytes]]:
+        if self.sizes.keys() <= {*devices}:
+            with contextlib.closing(self._stream.files()) as files:
+                for path, data in files:
+                    if (piece := self.manifest.piece_at(path)) is not None and len(data) == piece.size:
+                        yield piece.device, piece.number, data
+        if not self._stream.is_complete:
+            self._mount.renew(0)  # or each of the caller's threads would wait for a line that is down
+
+    def check_other_files(self) -> None:
+        """Read the files beside the pieces and the manifest, unless ``in_bulk`` has read them."""
+        for path in () if self._stream.is_complete else (*self.manifest.configs, sums.FILE):
+            self._read_file(path)
 
     def read(self, piece: Piece) -> bytes:
         """Returns the content of a piece."""
@@ -164,6 +189,7 @@ class MountedBackup(PiecedBackup):
     def _read_file(self, path: str, max_bytes: int = -1) -> bytes:
         """The mount gives one error for all causes, so a new restic process says whether it was damage."""
         snapshot = self._snapshot
+        self._mount.renew(0)
         try:
             for _ in range(_MOUNTS_FOR_A_FILE):
                 number = self._mount.number
@@ -182,12 +208,19 @@ class MountedBackup(PiecedBackup):
         return data
 
     def _dumped(self, path: str) -> bytes:
-        """A disk that has gone gives the errors of damage too. So they must recur while it answers."""
+        """A disk that has gone looks like a lost pack. So that error must recur while the disk answers."""
         repository = self._snapshot.repository
-        with contextlib.suppress(Damaged):
+        try:
             return repository.read_file(self._snapshot.id, path)
+        except Damaged as error:
+            if is_about_content(error.reason) or pack_in(error.reason) in self._lost_packs:
+                raise
         repository.run("cat", "config", "--no-lock")
-        return repository.read_file(self._snapshot.id, path)
+        try:
+            return repository.read_file(self._snapshot.id, path)
+        except Damaged as error:
+            self._lost_packs.update(filter(None, [pack_in(error.reason)]))
+            raise
 
     def _read_once(self, path: str, max_bytes: int) -> bytes:
         file = self._folder / path
@@ -199,11 +232,17 @@ class MountedBackup(PiecedBackup):
 
 
 @contextlib.contextmanager
-def opened(snapshot: Snapshot, report: SendReport) -> Iterator[MountedBackup]:
-    """Mount a backup while the context is open. Raises ``KvorumError``."""
+def opened(snapshot: Snapshot, report: SendReport, *, needs_mount: bool = True) -> Iterator[MountedBackup]:
+    """Open a backup for the context. Raises ``KvorumError``.
+
+    Without ``needs_mount``, the repository is mounted only if a single file must be read after all.
+    """
+    known = None
+    if not needs_mount:
+        with contextlib.suppress(KvorumError):  # the mount tells the cause
+            known = manifest_of(snapshot)
     with contextlib.closing(_Mount(snapshot.repository, report)) as mount:
-        mount.renew(0)
-        yield MountedBackup(snapshot, mount, report)
+        yield MountedBackup(snapshot, known, mount, report)
 
 
 def mount_point(repository: Repository) -> Path:
@@ -246,7 +285,9 @@ class LockWait:
 
 @contextlib.contextmanager
 def _mounted(repository: Repository, mount_dir: Path, *options: str) -> Iterator[None]:
-    command, env = repository.command("mount", *options, str(mount_dir)), repository.environment()
+    # By default, restic would also sort all snapshots by their times, hosts and tags.
+    command = repository.command("mount", "--path-template=%I", *options, str(mount_dir))
+    env = repository.environment()
     restic = BlockingProcess(command, env=env, stderr=PIPE, ending=ENDING, shares_group=True)
     errors = deque[str](maxlen=20)
 

@@ -15,7 +15,7 @@ import itertools
 import math
 import time
 from collections import deque
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Generator, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import NamedTuple
 
@@ -38,6 +38,7 @@ from kvorum.core.limited import read_end
 from kvorum.core.programs import PIPE, Process
 from kvorum.storage.kinds.restic.catalog import ids_of, part_tags
 from kvorum.storage.kinds.restic.failures import RepositoryLocked, has_lost_ssh, is_failed_upload
+from kvorum.storage.kinds.restic.repair import can_salvage
 from kvorum.storage.kinds.restic.repository import ENDING, Repository, Snapshot
 
 _MOST_PARTS = 20
@@ -154,7 +155,8 @@ class _Saving:
             for client in self._clients.values():
                 client.forget(0, client.size)
             pieces += checks.due_pieces(manifest, self._base.manifest.created) if self._base else []
-        self._read_back(stored, manifest.pieces() if summary.warned or (is_last and job.damage) else pieces)
+        reads_all = parent is None or summary.warned or (is_last and job.damage)
+        self._read_back(stored, manifest.pieces() if reads_all else pieces)
         return stored
 
     def _read_back(self, stored: _Stored, chosen: Iterable[Piece]) -> None:
@@ -162,13 +164,31 @@ class _Saving:
         size = sum(piece.size for piece in pieces)
         step = Step(f"reading {size >> 20} MiB back from the repository", size, self._report)
         snapshot = Snapshot(repository=job.repository, id=stored.id, volume=job.volume)
-        with reading.opened(snapshot, self._report) as backup:
+        # The suspects come first only through the mount.
+        is_all = not job.damage and len(pieces) == sum(1 for _ in stored.manifest.pieces())
+        with reading.opened(snapshot, self._report, needs_mount=bool(pieces) and not is_all) as backup:
             if backup.manifest != stored.manifest:
                 raise backup.damage_error(FILE, "it differs from what was written")
-            for piece, found in in_order(lambda piece: sum_of(backup.read(piece)), pieces):
-                step.advance(piece.size)
-                if stored.sums.get(piece.device, piece.number) not in (None, found):
-                    raise backup.damage_error(piece.path, "it differs from the disk")
+            with contextlib.closing(_sums_of_all(backup) if is_all else _sums_of(backup, pieces)) as sums:
+                for piece, found in sums:
+                    step.advance(piece.size)
+                    if stored.sums.get(piece.device, piece.number) not in (None, found):
+                        raise backup.damage_error(piece.path, "it differs from the disk")
+
+
+def _sums_of(backup: reading.MountedBackup, pieces: Iterable[Piece]) -> Generator[tuple[Piece, bytes]]:
+    yield from in_order(lambda piece: sum_of(backup.read(piece)), pieces)
+
+
+def _sums_of_all(backup: reading.MountedBackup) -> Generator[tuple[Piece, bytes]]:
+    """Reads every file of a backup, and yields each piece with its checksum."""
+    left = dict.fromkeys(backup.manifest.pieces())
+    with contextlib.closing(backup.in_bulk(backup.sizes)) as pieces:
+        for device, number, data in pieces:
+            left.pop(piece := backup.manifest.piece(device, number), None)
+            yield piece, sum_of(data)
+    yield from _sums_of(backup, left)
+    backup.check_other_files()
 
 
 def _reused(manifest: Manifest) -> Iterator[Piece]:
@@ -298,7 +318,10 @@ async def _upload(job: Save, source: _Source, parent: str, report: SendReport) -
 async def _run_restic(job: Save, files: BackupFiles, mount_dir: Path, parent: str) -> _Summary:
     # A full backup needs --force. Otherwise restic would choose a parent snapshot itself. That snapshot's
     # modification times are unrelated to these disks, so restic could skip files that have changed.
-    parent_options = ("--parent", parent) if parent else ("--force",)
+    parent_options = ["--parent", parent] if parent else ["--force"]
+    # Without a parent, all is read back, so restic need not check each new blob. A bad one needs a salvage.
+    if not parent and await can_salvage(job.repository):
+        parent_options.append("--no-extra-verify")
     at = ("--time", time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime(job.time))) if job.time else ()
     command = (
         # ``env`` changes into the FUSE mount. With ``cwd=``, Python would block until the child's chdir is

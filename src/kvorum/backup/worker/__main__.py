@@ -68,7 +68,7 @@ def _run_job(job: Job) -> Report:
         case Extract(archive=archive):
             if isinstance(archive, str):
                 return archives.extract(job, archive, _send_report)
-            with _opened(archive) as backup:
+            with _opened(archive, in_bulk=True) as backup:
                 return pieced.extract(job, backup, _send_report)
         case Serve(archive=archive):
             if isinstance(archive, str):
@@ -111,11 +111,13 @@ def _inspect(archive: Archive, measures: bool) -> Content:
     return msgspec.structs.replace(content, data_bytes=data)
 
 
-def _opened(archive: Snapshot | pbs.Snapshot | Exported) -> AbstractContextManager[pieced.PiecedBackup]:
+def _opened(
+    archive: Snapshot | pbs.Snapshot | Exported, *, in_bulk: bool = False
+) -> AbstractContextManager[pieced.PiecedBackup]:
     if isinstance(archive, Exported):
         return nullcontext(ExportedBackup(archive))
     if isinstance(archive, Snapshot):
-        return reading.opened(archive, _send_report)
+        return reading.opened(archive, _send_report, needs_mount=not in_bulk)
     from kvorum.backup.pbs.reading import opened
 
     return opened(archive)

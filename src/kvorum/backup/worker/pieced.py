@@ -2,18 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
 import functools
 from abc import ABC, abstractmethod
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
 from typing import TypeVar
 
 from kvorum.backup.archive.extents import CLUSTER_BYTES
 from kvorum.backup.errors import BackupError, DamagedArchive
-from kvorum.backup.pieces import PIECE_BYTES, piece_count, piece_size
+from kvorum.backup.pieces import PIECE_BYTES, data_bytes, piece_count, piece_size
 from kvorum.backup.worker import nbd_server
-from kvorum.backup.worker.archives import Pace, SendReport, new_disks
+from kvorum.backup.worker.archives import NewDisk, Pace, SendReport, new_disks
 from kvorum.backup.worker.jobs import SUMS_EXPORT, Extract, Extracted, Notice, Serve, Serving
 from kvorum.backup.worker.serving import serve_disks
 
@@ -37,6 +38,13 @@ class PiecedBackup(ABC):
     @abstractmethod
     def read_piece(self, device: str, number: int) -> bytes:
         """Returns a piece, after checking its hash. Several threads may call this at once."""
+
+    def in_bulk(self, devices: Collection[str]) -> Generator[tuple[str, int, bytes]]:
+        """Yields the device, number and data of checked pieces, in any order, if that is the cheaper way.
+
+        It may leave out any piece of the ``devices``. The caller reads those with ``read_piece``.
+        """
+        yield from ()
 
     def packed_sums(self) -> bytes:
         """Returns the result of ``Sums.pack``, or nothing if the backup has no checksums."""
@@ -63,14 +71,6 @@ def in_order(function: Callable[[T], R], items: Iterable[T], threads: int = READ
 def extract(job: Extract, backup: PiecedBackup, report: SendReport) -> Extracted:
     """Restore the disks of a backup to the target disks in ``job``. Raises ``KvorumError``."""
     pace = Pace(sum(backup.sizes.values()), job.rate_bytes_s, report)
-
-    def with_data(device: str, size: int) -> Iterator[int]:
-        for number in range(piece_count(size)):
-            if backup.has_data(device, number):
-                yield number
-            else:
-                pace.skip(zero=piece_size(size, number))
-
     skipped: dict[str, list[int]] = {}
 
     def read(device: str, number: int) -> bytes:
@@ -82,15 +82,27 @@ def extract(job: Extract, backup: PiecedBackup, report: SendReport) -> Extracted
             skipped.setdefault(device, []).append(number)
             return bytes(piece_size(backup.sizes[device], number))
 
+    def write(disk: NewDisk, number: int, data: bytes) -> None:
+        offset = number * PIECE_BYTES
+        runs = list(_data_ranges(data[: max(0, disk.size - offset)]))  # an EFI disk may be shorter
+        for start, end in runs:
+            disk.write(offset + start, memoryview(data)[start:end])
+        pace.step(len(data), len(data) - sum(end - start for start, end in runs))
+
     with new_disks(job) as disks:
+        is_left = {}
+        for device in disks:
+            size, has_data = backup.sizes[device], functools.partial(backup.has_data, device)
+            is_left[device] = bytearray(map(has_data, range(piece_count(size))))
+            pace.skip(zero=size - data_bytes(size, has_data))
+        with contextlib.closing(backup.in_bulk(disks)) as pieces:
+            for device, number, data in pieces:
+                is_left[device][number] = False
+                write(disks[device], number, data)
         for device, disk in disks.items():
-            pieces = with_data(device, backup.sizes[device])
-            for number, data in in_order(functools.partial(read, device), pieces):
-                offset = number * PIECE_BYTES
-                runs = list(_data_ranges(data[: max(0, disk.size - offset)]))  # an EFI disk may be shorter
-                for start, end in runs:
-                    disk.write(offset + start, memoryview(data)[start:end])
-                pace.step(len(data), len(data) - sum(end - start for start, end in runs))
+            numbers = (number for number, flag in enumerate(is_left[device]) if flag)
+            for number, data in in_order(functools.partial(read, device), numbers):
+                write(disk, number, data)
     return Extracted(total=pace.total, zero=pace.zero, missing={}, skipped=skipped)
 
 

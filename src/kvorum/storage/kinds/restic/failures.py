@@ -31,9 +31,12 @@ _BAD_LINE = re.compile(
     r'|server closed idle|http2: |transport connection broken|": (unexpected )?EOF|response \(50[234]\)',
     re.IGNORECASE,
 )
-_BAD_FILE = re.compile(
+_BAD_CONTENT = re.compile(
     r"ciphertext verification failed|(decrypting|decompressing) blob .{1,200} failed"
-    r"|(invalid|wrong) data returned|invalid hash|too.short|response \(416\)|range is not satisfiable"
+    r"|(invalid|wrong) data returned|invalid hash"
+)
+_BAD_FILE = re.compile(
+    _BAD_CONTENT.pattern + r"|too.short|response \(416\)|range is not satisfiable"
     r"|not found in (repository|snapshot)|<data/\w{1,64}>.{0,1000}(does not exist|no such file)"
 )
 _ENDS_EARLY = re.compile(r"<data/\w{1,64}>.{0,1000}(EOF|input/output error)")
@@ -137,3 +140,13 @@ def shows_bad_line(lines: list[str]) -> bool:
 def shows_bad_file(line: str, *, is_http: bool) -> bool:
     """Returns whether an error is about a file's content. Over HTTP, an early end may be the line's fault."""
     return _BAD_FILE.search(line) is not None or (not is_http and _ENDS_EARLY.search(line) is not None)
+
+
+def is_about_content(line: str) -> bool:
+    """Returns whether restic has got the data, and has found it wrong. A disk that has gone gives none."""
+    return _BAD_CONTENT.search(line) is not None
+
+
+def pack_in(line: str) -> str:
+    """Returns the short id of the pack that an error names, or ""."""
+    return found[1] if (found := re.search(r"<data/(\w{1,64})>", line)) else ""

@@ -15,7 +15,12 @@ from kvorum.core import durable
 from kvorum.core.reconciler import until
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.restic.catalog import set_aside_tag
-from kvorum.storage.kinds.restic.failures import RepositoryLocked, ResticError, shows_bad_line
+from kvorum.storage.kinds.restic.failures import (
+    RepositoryLocked,
+    ResticError,
+    is_about_content,
+    shows_bad_line,
+)
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.reader import is_intact, read_catalog
 from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S, Repository
@@ -112,7 +117,7 @@ def _restore_from_cache(repository: Path, cache: Path) -> list[str]:
 
 async def _repair_data(repository: Repository, log: Callable[[str], None]) -> str:
     """Returns what was damaged, or ""."""
-    packs: set[str] = set()
+    packs, with_bad_blobs = set[str](), set[str]()
     drops = deque[str](maxlen=1)
 
     def look(line: str) -> None:
@@ -120,7 +125,8 @@ async def _repair_data(repository: Repository, log: Callable[[str], None]) -> st
             drops.append(line)
         if "--forget" not in line:  # that advice would drop data which the next backup can send again
             log(line)
-        packs.update(_DAMAGED_PACK.findall(line))
+        packs.update(found := _DAMAGED_PACK.findall(line))
+        with_bad_blobs.update(found if is_about_content(line) else ())
 
     try:
         await repository.follow("check", "--read-data", log=look)
@@ -133,7 +139,13 @@ async def _repair_data(repository: Repository, log: Callable[[str], None]) -> st
     listed = (await asyncio.to_thread(repository.run, "list", "packs", "--no-lock")).split()
     damaged = [name for name in listed if name.startswith(tuple(packs))]
     if (directory := repository.directory) is not None:
-        damaged = [name for name in damaged if not await asyncio.to_thread(is_intact, _pack(directory, name))]
+        # A blob may have been wrong before its pack got its checksum. A salvage keeps each sound blob.
+        salvaged = with_bad_blobs if await can_salvage(repository) else set()
+        damaged = [
+            name
+            for name in damaged
+            if name in salvaged or not await asyncio.to_thread(is_intact, _pack(directory, name))
+        ]
     if damaged:
         log(f"the damaged files are kept in '{await _take_out(repository, damaged, log)}'")
     with contextlib.suppress(OSError):  # then the administrator deletes the backups that lack data
@@ -188,8 +200,7 @@ def _pack(repository: Path, name: str) -> Path:
 
 async def can_salvage(repository: Repository) -> bool:
     """Returns whether restic has the command ``repair packs``, which came with version 0.17."""
-    found = re.search(r"restic (\d+)\.(\d+)", await asyncio.to_thread(repository.run, "version"))
-    return found is not None and (int(found[1]), int(found[2])) >= (0, 17)
+    return await asyncio.to_thread(repository.version) >= (0, 17)
 
 
 def _move(files: Collection[Path], folder: Path) -> None:

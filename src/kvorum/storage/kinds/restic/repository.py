@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import signal
 import time
 from collections import deque
@@ -124,6 +125,11 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         ``stdin`` is sent to restic's standard input.
         """
         return self._result(arguments, stdin, deadline_s).output
+
+    def version(self) -> tuple[int, ...]:
+        """Like ``run``, but returns restic's version, such as (0, 18, 1). An unknown one is empty."""
+        found = re.match(r"restic (\d{1,4})\.(\d{1,4})\.(\d{1,4})", self.run("version"))
+        return tuple(map(int, found.groups())) if found else ()
 
     def read_file(self, snapshot: str, path: str) -> bytes:
         """Like ``run``, but returns a file of a snapshot."""
