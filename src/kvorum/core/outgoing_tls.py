@@ -8,8 +8,12 @@ from __future__ import annotations
 
 import functools
 import hashlib
+import re
 import ssl
 from pathlib import Path
+
+_FINGERPRINT = r"[0-9A-Fa-f]{2}(?::?[0-9A-Fa-f]{2}){31}"
+"""The pattern for a fingerprint in a setting. Servers show it in either case, and some without colons."""
 
 
 def context(*, verify: bool = True) -> ssl.SSLContext:
@@ -45,6 +49,16 @@ def new_context(*, verify: bool = True, authorities: Path | None = None) -> ssl.
 def fingerprint_of(certificate: bytes) -> str:
     """Returns the SHA-256 fingerprint of a certificate in DER, as browsers show it."""
     return hashlib.sha256(certificate).digest().hex(":").upper()
+
+
+def is_fingerprint(text: str) -> bool:
+    """Returns whether a setting has the form of a SHA-256 fingerprint."""
+    return re.fullmatch(_FINGERPRINT, text) is not None
+
+
+def has_fingerprint(certificate: bytes, pinned: str) -> bool:
+    """Returns whether a certificate in DER is the one that a setting names. None has an empty fingerprint."""
+    return hashlib.sha256(certificate).hexdigest() == pinned.replace(":", "").lower()
 
 
 @functools.lru_cache(maxsize=2)

@@ -44,3 +44,13 @@ def test_every_client_of_an_outside_server_uses_the_one_context() -> None:
     }
     assert len(clients) >= 3
     assert [name for name, text in clients.items() if "outgoing_tls." not in text] == []
+
+
+def test_a_pinned_fingerprint_counts_in_either_case_and_without_colons() -> None:
+    shown = outgoing_tls.fingerprint_of(b"certificate")
+    for pinned in (shown, shown.lower(), shown.replace(":", "")):
+        assert outgoing_tls.is_fingerprint(pinned) and outgoing_tls.has_fingerprint(b"certificate", pinned)
+        assert not outgoing_tls.has_fingerprint(b"another", pinned)
+    for pinned in ("", shown[:-3], f"{shown}\n", f"{shown}:00"):
+        assert not outgoing_tls.is_fingerprint(pinned)
+        assert not outgoing_tls.has_fingerprint(b"certificate", pinned)

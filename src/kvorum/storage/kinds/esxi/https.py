@@ -55,15 +55,15 @@ class Address:
 
         Reads from their sockets fail beyond the ``allowance``, also within pyVmomi and ``http.client``.
         """
-        pinned = self.fingerprint.replace(":", "").upper()
+        pinned = self.fingerprint
         context = outgoing_tls.new_context(verify=self.verify and not pinned)
 
         class CheckedSocket(ssl.SSLSocket):
             def do_handshake(self, *arguments: Any) -> None:
                 super().do_handshake(*arguments)
-                actual = outgoing_tls.fingerprint_of(self.getpeercert(binary_form=True) or b"")
-                if pinned and actual.replace(":", "") != pinned:
-                    raise _OtherCertificate(actual)
+                certificate = self.getpeercert(binary_form=True) or b""
+                if pinned and not outgoing_tls.has_fingerprint(certificate, pinned):
+                    raise _OtherCertificate(outgoing_tls.fingerprint_of(certificate))
 
             def recv_into(self, *arguments: Any, **options: Any) -> int:
                 self.settimeout(min(TIMEOUT_S, allowance.seconds_left()))

@@ -17,10 +17,8 @@ from kvorum.storage.host.own_thread import in_own_thread
 from kvorum.storage.kind import NodeResources, StorageKind
 from kvorum.storage.kinds.esxi.host import Host
 from kvorum.storage.kinds.esxi.https import DATACENTER, Address
-from kvorum.storage.kinds.network.settings import SERVER, host, server_error
+from kvorum.storage.kinds.network.settings import SERVER, fingerprint_error, host, server_error
 from kvorum.storage.model import Capabilities, InvalidSetting, Secret, Setting, StorageStatus, Volume
-
-_FINGERPRINT = re.compile(r"[0-9A-Fa-f]{2}(?::?[0-9A-Fa-f]{2}){31}")
 
 
 class EsxiStorage(StorageKind):
@@ -51,17 +49,14 @@ class EsxiStorage(StorageKind):
 
     @classmethod
     def find_invalid_setting(cls, entry: StorageEntry) -> InvalidSetting | None:
-        port, fingerprint = entry.options.get("port", "443"), entry.options.get("fingerprint")
+        port = entry.options.get("port", "443")
         if invalid := server_error(entry):
             return invalid
         if not entry.options.get("username"):
             return InvalidSetting("username", "it is missing", "a user of the ESXi host, such as root")
         if not (re.fullmatch("[0-9]{1,5}", port) and 0 < int(port) < 65536):
             return InvalidSetting("port", f"'{port}' is not a port", "1 to 65535")
-        if fingerprint is not None and not _FINGERPRINT.fullmatch(fingerprint):
-            cause = f"'{fingerprint}' is not a SHA-256 fingerprint"
-            return InvalidSetting("fingerprint", cause, "32 pairs of hex digits, separated by colons")
-        return None
+        return fingerprint_error(entry)
 
     @classmethod
     def open(cls, entry: StorageEntry, resources: NodeResources) -> Self:

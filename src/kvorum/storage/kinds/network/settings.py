@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
+from kvorum.core import outgoing_tls
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.directory.storage import FOLDER_SETTINGS, VOLUME_CHAIN
 from kvorum.storage.model import InvalidSetting, Setting
@@ -37,6 +38,14 @@ def server_error(entry: StorageEntry) -> InvalidSetting | None:
     return InvalidSetting(
         "server", f"'{server}' is not a server", "a host name or an IP address, such as 192.0.2.10"
     )
+
+
+def fingerprint_error(entry: StorageEntry) -> InvalidSetting | None:
+    """Returns an error if the optional setting ``fingerprint`` is invalid, and ``None`` otherwise."""
+    if not (text := entry.options.get("fingerprint")) or outgoing_tls.is_fingerprint(text):
+        return None
+    cause = f"'{text}' is not a SHA-256 fingerprint"
+    return InvalidSetting("fingerprint", cause, "32 pairs of hex digits, separated by colons")
 
 
 def options_error(entry: StorageEntry, forbidden: Collection[str]) -> InvalidSetting | None:

@@ -337,10 +337,11 @@ def _connect(server: Server) -> ssl.SSLSocket:
         connection = _handshake(server, outgoing_tls.context(verify=False))
     except (OSError, UnicodeError) as error:
         raise server.lost(error) from None
-    found = outgoing_tls.fingerprint_of(connection.getpeercert(binary_form=True) or b"").lower()
-    if found == server.fingerprint.lower():
+    certificate = connection.getpeercert(binary_form=True) or b""
+    if outgoing_tls.has_fingerprint(certificate, server.fingerprint):
         return connection
     connection.close()
+    found = outgoing_tls.fingerprint_of(certificate).lower()
     fault = "is not the one in 'fingerprint'" if server.fingerprint else "is from no trusted authority"
     raise StorageError(
         server.message(

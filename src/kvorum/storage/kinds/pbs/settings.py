@@ -7,7 +7,7 @@ from collections.abc import Mapping
 
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS
-from kvorum.storage.kinds.network.settings import SERVER, host, server_error
+from kvorum.storage.kinds.network.settings import SERVER, fingerprint_error, host, server_error
 from kvorum.storage.kinds.pbs.server import ANSWER_DEADLINE_S, PORT, Server
 from kvorum.storage.model import (
     MAX_PROTECTED_BACKUPS,
@@ -62,10 +62,6 @@ PASSWORD = Secret(
 _NAME = r"[A-Za-z0-9_][A-Za-z0-9._-]*"
 _FORMS = {
     "username": (rf"[^\s:/]+@{_NAME}(?:!{_NAME})?", "USER@REALM, or USER@REALM!TOKEN"),
-    "fingerprint": (
-        r"(?:[0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){31})?",
-        "32 pairs of hex digits, separated by ':'",
-    ),
     "datastore": (_NAME, "the name of a datastore, such as store1"),
     "namespace": (rf"(?:{_NAME}(?:/{_NAME}){{0,7}})?", "up to 8 names, separated by '/'"),
 }
@@ -76,7 +72,7 @@ def invalid_setting(entry: StorageEntry) -> InvalidSetting | None:
     options = entry.options
     if not re.fullmatch(r"1|[0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){1,31}", options.get(KEY, "1")):
         return InvalidSetting(KEY, "it is not valid", f"a key's fingerprint; 'pvesm set --{KEY}' writes it")
-    if invalid := server_error(entry):
+    if invalid := server_error(entry) or fingerprint_error(entry):
         return invalid
     for key, (form, allowed) in _FORMS.items():
         if not re.fullmatch(form, value := options.get(key, "")):

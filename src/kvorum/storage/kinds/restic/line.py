@@ -97,7 +97,7 @@ def obstacle(server: Server, fingerprint: str, timeout_s: float) -> str:
 
 
 def _mismatch(certificate: bytes, fingerprint: str) -> str:
-    if outgoing_tls.fingerprint_of(certificate) == fingerprint.upper():
+    if outgoing_tls.has_fingerprint(certificate, fingerprint):
         return ""
     return f"the server's certificate is not the one in 'fingerprint'; {_how_to_pin(certificate)}"
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 import time
 from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import replace
@@ -27,6 +26,7 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.host import backing, programs, silence
 from kvorum.storage.kind import CheckMount, NodeResources
 from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS, SHARED
+from kvorum.storage.kinds.network.settings import fingerprint_error
 from kvorum.storage.kinds.restic import line, own_password
 from kvorum.storage.kinds.restic.address import address_error, mistaken_port, server_of
 from kvorum.storage.kinds.restic.catalog import Backup, Catalog, Record
@@ -148,14 +148,14 @@ class ResticStorage(BackupStorage[Snapshot]):
             return invalid
         if "username" in entry.options and not address.startswith(("rest:", "s3:")):
             return InvalidSetting("username", f"'{address}' takes none", "a user name for rest: and s3:")
-        if fingerprint := entry.options.get("fingerprint"):
-            if (server := server_of(address)) is None or server.scheme != "https":
-                return InvalidSetting(
-                    "fingerprint", f"'{address}' has no certificate", "one for a server with TLS"
-                )
-            if not re.fullmatch(r"[0-9A-Fa-f]{2}(?::[0-9A-Fa-f]{2}){31}", fingerprint):
-                cause = f"'{fingerprint}' is not a SHA-256 fingerprint"
-                return InvalidSetting("fingerprint", cause, "32 pairs of hex digits, separated by colons")
+        if entry.options.get("fingerprint") and not (
+            (server := server_of(address)) and server.scheme == "https"
+        ):
+            return InvalidSetting(
+                "fingerprint", f"'{address}' has no certificate", "one for a server with TLS"
+            )
+        if invalid := fingerprint_error(entry):
+            return invalid
         if entry.flag(OWN_PASSWORD) and not address.startswith("/"):
             return InvalidSetting(OWN_PASSWORD, f"'{address}' is on a server", "1 only for a directory")
         if address.startswith("s3:") and not entry.options.get("username"):
