@@ -22,7 +22,7 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from kvorum.backup.errors import BackupError
+from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.pieces import PIECE_BYTES
 from kvorum.backup.restic import checks, reading
 from kvorum.backup.restic.filesystem import BackupFiles, mounted
@@ -37,7 +37,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_end
 from kvorum.core.programs import PIPE, Process
 from kvorum.storage.kinds.restic.catalog import ids_of, part_tags
-from kvorum.storage.kinds.restic.failures import RepositoryLocked, has_lost_ssh, is_failed_upload
+from kvorum.storage.kinds.restic.failures import Damaged, RepositoryLocked, has_lost_ssh, is_failed_upload
 from kvorum.storage.kinds.restic.repair import can_salvage
 from kvorum.storage.kinds.restic.repository import ENDING, Repository, Snapshot
 
@@ -296,8 +296,10 @@ def _upload_patiently(job: Save, source: _Source, parent: str, report: SendRepor
         listing = ("snapshots", "--json", "--no-lock", "--tag", ",".join(job.tags))
         for id in sorted(ids_of(job.repository.run(*listing))) if next(tries) else ():
             # A part of an earlier attempt has the same tags.
-            if (saved := _stored(job, id, report)) and saved.manifest == source.manifest:
-                return _Summary(id, data_added=0, warned=True)
+            with contextlib.suppress(Damaged, DamagedArchive):
+                snapshot = Snapshot(repository=job.repository, id=id, volume=job.volume)
+                if reading.manifest_of(snapshot) == source.manifest:
+                    return _Summary(id, data_added=0, warned=True)
         return asyncio.run(_upload(job, source, parent, report))
 
     return reading.patiently(upload, report)

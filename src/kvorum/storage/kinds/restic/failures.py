@@ -22,8 +22,6 @@ import msgspec
 
 from kvorum.storage.errors import StorageError
 
-BROKEN_OFF = ("could not load snapshots", "connection lost", "ssh command exited")
-"""With one of these warnings, restic's list is incomplete although its exit status is 0."""
 _BAD_LINE = re.compile(
     r"connection (lost|reset|refused|closed|timed out)|ssh command exited|unable to start the sftp session"
     r"|broken pipe|i/o timeout|handshake timeout|request timeout|closed network connection"
@@ -125,6 +123,11 @@ def is_failed_upload(line: str) -> bool:
 def has_lost_ssh(line: str) -> bool:
     """Returns whether restic has lost its SSH connection. It never makes another, so it must be ended."""
     return "connection lost" in line or "ssh command exited" in line
+
+
+def has_broken_off(line: str) -> bool:
+    """Returns whether a warning means that restic's list is incomplete, although its exit status is 0."""
+    return "could not load snapshots" in line or has_lost_ssh(line)
 
 
 def is_bad_login(line: str) -> bool:

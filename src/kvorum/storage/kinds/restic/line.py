@@ -8,13 +8,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import math
 import socket
 import ssl
 import threading
 import time
 import urllib.request
-from collections.abc import Awaitable, Callable
-from typing import TypeVar
+from collections.abc import Awaitable, Callable, Sequence
+from contextvars import ContextVar
+from typing import Self, TypeVar
 
 from kvorum.core import clock, outgoing_tls
 from kvorum.core.connection_errors import describe
@@ -27,32 +29,67 @@ PAUSES_S = (0, 1, 2, 4, 8, *[15] * 15)
 _PROGRESS_S = 1200.0
 """After a try of this length, the waits begin anew. restic saves its index every ten minutes."""
 _CHUNK_BYTES = 256 << 10
+_is_repeated = ContextVar("is_repeated", default=False)
 
 
-def patiently(work: Callable[[], T], on_wait: Callable[[str], None]) -> T:
-    """Returns the result of ``work``, which is repeated while the line is down. This call blocks."""
-    tries = 0
-    while True:
-        began = time.monotonic()
-        try:
-            return work()
-        except LineDown as error:
-            tries = 0 if time.monotonic() - began > _PROGRESS_S else tries
-            if tries == len(PAUSES_S):
-                raise
-            if not tries:
-                on_wait(f"{error}; trying again")
-        time.sleep(PAUSES_S[tries])
-        tries += 1
+class _Tries:
+    """Decides whether work begins anew after ``LineDown``.
+
+    Only the outermost loop repeats, so that the tries of nested loops don't multiply.
+    """
+
+    def __init__(self, pauses_s: Sequence[float], within_s: float) -> None:
+        self._pauses_s, self._within_s = () if _is_repeated.get() else pauses_s, within_s
+        self._first_began = self._began = time.monotonic()
+        self.failures = 0
+        """The number of tries that have failed since the last long one."""
+
+    def __enter__(self) -> Self:
+        self._token = _is_repeated.set(True)
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        _is_repeated.reset(self._token)
+
+    def pause_after(self, error: LineDown) -> float:
+        """Returns the seconds until the next try. Raises ``error`` if there is none."""
+        now = time.monotonic()
+        self.failures = 1 if now - self._began > _PROGRESS_S else self.failures + 1
+        if self.failures > len(self._pauses_s) or now - self._first_began > self._within_s:
+            raise error
+        self._began = now + (pause_s := self._pauses_s[self.failures - 1])
+        return pause_s
+
+
+def patiently(
+    work: Callable[[], T],
+    on_wait: Callable[[str], None] = lambda text: None,
+    pauses_s: Sequence[float] = PAUSES_S,
+    within_s: float = math.inf,
+) -> T:
+    """Returns the result of ``work``, which is repeated while the line is down. This call blocks.
+
+    No try begins later than ``within_s`` after the first one.
+    """
+    with _Tries(pauses_s, within_s) as tries:
+        while True:
+            try:
+                return work()
+            except LineDown as error:
+                pause_s = tries.pause_after(error)
+                if tries.failures == 1:
+                    on_wait(f"{error}; trying again")
+            time.sleep(pause_s)
 
 
 async def awaited_patiently(work: Callable[[], Awaitable[T]]) -> T:
     """Like ``patiently``, for the event loop."""
-    for pause_s in PAUSES_S:
-        with contextlib.suppress(LineDown):
-            return await work()
-        await clock.sleep(pause_s)
-    return await work()
+    with _Tries(PAUSES_S, math.inf) as tries:
+        while True:
+            try:
+                return await work()
+            except LineDown as error:
+                await clock.sleep(tries.pause_after(error))
 
 
 def ssh_command(server: Server, connect_s: int) -> str:

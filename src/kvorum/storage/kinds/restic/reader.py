@@ -21,7 +21,7 @@ import msgspec
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.restic import own_password
 from kvorum.storage.kinds.restic.catalog import Catalog, catalog_of, ids_of, rows_of
-from kvorum.storage.kinds.restic.failures import BROKEN_OFF, LineDown, ResticError
+from kvorum.storage.kinds.restic.failures import ResticError
 from kvorum.storage.kinds.restic.repository import Repository
 
 CHECK_EVERY_S = 300.0
@@ -120,7 +120,7 @@ def read_catalog(repository: Repository, *options: str, known: Collection[str] =
             text, warnings = _snapshots(repository, options, skipped)
             skipped = {*files} - ids_of(text) if warnings else set()
             if skipped and not any(id[:8] in line for id in skipped for line in warnings):
-                raise _broken_off(repository, warnings[-1])
+                raise repository.broken_off(warnings[-1])
         return catalog_of(rows_of(text), skipped)
     except msgspec.MsgspecError as error:
         raise ResticError(
@@ -137,12 +137,7 @@ def _snapshots(
             with contextlib.suppress(OSError):
                 if not is_intact(copy):
                     copy.unlink()
-    arguments = ("snapshots", "--json", "--no-lock", *options)
-    text, warnings = repository.run_with_warnings(*arguments, deadline_s=DEADLINE_S)
-    for line in warnings:
-        if any(phrase in line for phrase in BROKEN_OFF):
-            raise _broken_off(repository, line)
-    return text, warnings
+    return repository.run_with_warnings("snapshots", "--json", "--no-lock", *options, deadline_s=DEADLINE_S)
 
 
 def is_intact(path: Path) -> bool:
@@ -152,10 +147,3 @@ def is_intact(path: Path) -> bool:
             return hashlib.file_digest(file, "sha256").hexdigest() == path.name
     except OSError:
         return False
-
-
-def _broken_off(repository: Repository, warning: str) -> ResticError:
-    return (ResticError if repository.directory else LineDown)(
-        f"storage '{repository.storage}': restic could not list all backups: {warning}; check "
-        f"'{repository.address}'"
-    )

@@ -5,9 +5,9 @@ from __future__ import annotations
 import os
 import re
 import signal
-import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from functools import partial
 from pathlib import Path
 from urllib.parse import quote
 
@@ -36,8 +36,8 @@ ENDING = Ending(signal.SIGINT, 10.0)
 LOCK_WAIT_S = 3600.0
 """How long a backup waits for a locked repository. A lock left by a dead node expires within this time."""
 LOCK_RETRY_S = 10.0
-_TRIES = 3
-"""How often a short command begins anew at once, if its connection drops."""
+_PAUSES_S = (0, 0)
+"""A short command begins anew twice at once, unless its caller waits for the line."""
 _MISSING_PHRASES = ("does not exist", "no such file or directory")
 
 
@@ -142,26 +142,22 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         return result.output, [text for text in lines if not text.startswith("subprocess ")]
 
     def _result(self, arguments: Sequence[str], stdin: str, deadline_s: float) -> Result:
-        ends_at = time.monotonic() + deadline_s
-        for _ in range(_TRIES - 1):
-            try:
-                result = self._result_once(arguments, stdin, deadline_s)
-                if not any(phrase in result.errors for phrase in failures.BROKEN_OFF):
-                    return result
-            except LineDown:
-                if ends_at - time.monotonic() < deadline_s / 2:
-                    raise
-        return self._result_once(arguments, stdin, deadline_s)
+        once = partial(self._result_once, arguments, stdin, deadline_s)
+        return line.patiently(once, pauses_s=_PAUSES_S, within_s=deadline_s / 2)
 
     def _result_once(self, arguments: Sequence[str], stdin: str, deadline_s: float) -> Result:
         try:
-            return programs.result_of(self.command(*arguments), deadline_s, stdin, self.environment())
+            result = programs.result_of(self.command(*arguments), deadline_s, stdin, self.environment())
         except ProgramTimedOut as timeout:
             if retries := [*filter(failures.is_retry, timeout.errors.splitlines())]:
                 raise self.error("\n".join(retries)) from None
             raise self.silence() from None
         except ProgramFailed as failure:
             raise self.error(failure.errors) from None
+        lines = failures.plain_lines(self._without_secrets(result.errors))
+        if warning := next(filter(failures.has_broken_off, lines), ""):
+            raise self.broken_off(warning)
+        return result
 
     async def follow(self, *arguments: str, log: Callable[[str], None], cwd: Path | None = None) -> None:
         """Run a long restic command, and pass each output line to ``log``. Raises ``ResticError``.
@@ -246,6 +242,12 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     def silence(self) -> ResticError:
         """Returns the error for a repository that does not answer."""
         return (ResticError if self.directory else LineDown)(self.timeout_message)
+
+    def broken_off(self, warning: str) -> ResticError:
+        """Returns the error for a run that has exited with 0, although it has not seen all files."""
+        return (ResticError if self.directory else LineDown)(
+            f"storage '{self.storage}': restic could not list all backups: {warning}; check '{self.address}'"
+        )
 
     def missing(self) -> RepositoryMissing:
         """Returns the error for an address without a repository."""

@@ -1,0 +1,47 @@
+"""Tests how often restic's work begins anew while the line is down."""
+
+import asyncio
+from unittest.mock import Mock
+
+import pytest
+from driven_clock import hurry
+
+from kvorum.storage.host import programs
+from kvorum.storage.kinds.restic import line
+from kvorum.storage.kinds.restic.failures import LineDown
+from kvorum.storage.kinds.restic.repository import Repository
+
+REPOSITORY = Repository(storage="vault", address="sftp:me@nas:/a", password="x", folder="/nowhere")
+
+
+@pytest.fixture
+def starts(monkeypatch):
+    """restic exits with 0, but warns that its connection is lost."""
+    monkeypatch.setattr(programs, "result_of", starts := Mock(return_value=Mock(errors="connection lost")))
+    return starts
+
+
+def test_a_short_command_has_three_tries(starts):
+    for number in (3, 6):
+        with pytest.raises(LineDown):
+            REPOSITORY.run("snapshots")
+        assert starts.call_count == number
+
+
+def test_nested_loops_do_not_multiply_their_tries(starts):
+    notices = []
+    with pytest.raises(LineDown):
+        line.patiently(lambda: line.patiently(lambda: REPOSITORY.run("snapshots")), notices.append, [0] * 5)
+    assert (starts.call_count, len(notices)) == (6, 1)
+
+
+async def test_the_event_loop_has_the_same_rule(starts):
+    hurry(100_000)
+    with pytest.raises(LineDown):
+        await line.awaited_patiently(lambda: asyncio.to_thread(REPOSITORY.run, "snapshots"))
+    assert starts.call_count == len(line.PAUSES_S) + 1
+
+
+def test_a_long_try_begins_the_count_anew(monkeypatch):
+    monkeypatch.setattr(line, "_PROGRESS_S", -1.0)
+    assert line.patiently(Mock(side_effect=[*[LineDown("down")] * 5, "done"]), pauses_s=[0]) == "done"
