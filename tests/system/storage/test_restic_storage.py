@@ -2,6 +2,7 @@
 
 import base64
 import http.server
+import json
 import shutil
 import socket
 import subprocess
@@ -21,7 +22,7 @@ from kvorum.core.programs import Ending
 from kvorum.keep.permit import NOTHING, NotPermitted
 from kvorum.storage import StorageError, old_keys
 from kvorum.storage.kinds.pbs import keyring
-from kvorum.storage.kinds.restic import reader, storage
+from kvorum.storage.kinds.restic import own_password, reader, storage
 from kvorum.storage.kinds.restic.address import address_error
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
@@ -51,6 +52,22 @@ async def add(world, repository, **more):
 
 async def state(world, deadline_s=30):
     return await world.storages.state(world.storages.config().get("vault"), deadline_s)
+
+
+@pytest.mark.parametrize("case", ["drawn", "refused by restic", "put there", "entered"])
+async def test_only_a_password_that_kvorum_has_drawn_gets_a_cheap_key(world, tmp_path, monkeypatch, case):
+    (folder := tmp_path / "vault").mkdir()
+    if case == "put there":
+        (folder / own_password.FILE).write_text("weak\n")
+    if case == "refused by restic":
+        monkeypatch.setattr(own_password, "_sealed", lambda key, data: bytes(200))
+    settings = {"password": PASSWORD} if case == "entered" else {"own-password": "1"}
+    await world.call(
+        "POST", "/storage", {"type": "restic", "storage": "vault", "repository": str(folder)} | settings
+    )
+    assert (await world.storages.get("vault").catalog(create=True)).backups == ()
+    (key,) = (folder / "keys").iterdir()
+    assert reader.is_intact(key) and (json.loads(key.read_bytes())["N"] == 128) == (case == "drawn")
 
 
 async def test_adding_a_storage_creates_its_repository(world, tmp_path):

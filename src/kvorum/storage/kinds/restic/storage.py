@@ -214,9 +214,12 @@ class ResticStorage(BackupStorage[Snapshot]):
                     f"storage '{self.id}': the password begins or ends with a blank, which restic drops when "
                     "it reads a password from a file; choose another one"
                 ) from None
-            if not repository.password:
-                await self._prepare_folder(Path(repository.address))
+            folder = Path(repository.address)
+            drawn = "" if repository.password else await self._prepare_folder(folder)
             await asyncio.to_thread(repository.run, "init")
+            if drawn:
+                with contextlib.suppress(StorageError, OSError, ValueError):  # then restic's own key stays
+                    await asyncio.to_thread(own_password.make_key_cheap, folder, drawn, repository.run)
 
     async def _read_config(self) -> None:
         """The first error ends the attempt."""
@@ -237,9 +240,9 @@ class ResticStorage(BackupStorage[Snapshot]):
         except TimeoutError:
             raise repository.silence() from None
 
-    async def _prepare_folder(self, folder: Path) -> None:
+    async def _prepare_folder(self, folder: Path) -> str:
         try:
-            await asyncio.to_thread(own_password.prepare, folder)
+            return await asyncio.to_thread(own_password.prepare, folder)
         except OSError as error:
             raise StorageError(f"storage '{self.id}': can't create '{folder}': {error.strerror}") from None
 
