@@ -10,7 +10,8 @@ from storage_api import World
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageError
-from kvorum.storage.kinds.restic.catalog import Record, data_tags
+from kvorum.storage.kinds.restic import reader
+from kvorum.storage.kinds.restic.catalog import Record, data_tags, ids_of
 from kvorum.storage.kinds.restic.repair import repair
 from kvorum.storage.kinds.restic.repository import Repository
 
@@ -204,3 +205,46 @@ async def test_the_node_that_has_not_completed_a_backup_removes_its_data(vault):
     assert [unreadable for unreadable, _ in await vault.listed()] == [None] * 3
     await vault.kind.reclaim(vault.log.append)
     assert not vault.files["data 3"].exists()
+
+
+@pytest.fixture(params=["directory", "server"])
+def loads(request, vault, monkeypatch):
+    """Has the number of snapshots that each ``restic snapshots`` has loaded."""
+
+    def snapshots(*arguments):
+        text, warnings = load(*arguments)
+        counts.append(len(ids_of(text)))
+        return text, warnings
+
+    counts, load = [], reader._snapshots
+    monkeypatch.setattr(reader, "_snapshots", snapshots)
+    if request.param == "server":
+        monkeypatch.setattr(Repository, "directory", None)
+        monkeypatch.setattr(reader, "MANY_ON_A_SERVER", 1)
+    return counts
+
+
+async def test_a_backup_and_its_pruning_load_only_the_new_snapshots(vault, loads):
+    assert len(await vault.listed()) == 2
+    await vault.back_up(3)
+    assert await vault.kind.free(volume(2), ANYTHING)
+    assert await vault.listed() == [(None, True), (None, False)]
+    assert loads == [2]
+    assert await vault.kind.catalog() == reader.read_catalog(vault.kind.repository)
+
+
+async def test_a_pin_that_another_node_has_just_added_keeps_its_backup(vault, loads):
+    assert await vault.listed() == [(None, True), (None, False)]
+    pin = Record(key="k2", number=1, protected=True)
+    vault.kind.repository.run("backup", "--stdin", "--tag", pin.tag, stdin="pin")
+    with pytest.raises(StorageError, match="protected"):
+        await vault.kind.free(volume(2), ANYTHING)
+    assert loads == [1]
+
+
+async def test_a_new_snapshot_that_is_unreadable_makes_the_listing_incomplete(vault, loads):
+    vault.kind.repository.run("backup", "--stdin", stdin="another node's pin")
+    vault.note_file("pin")
+    vault.damage("pin")
+    with pytest.raises(StorageError, match="pvesm repair vault"):
+        await vault.kind.free(volume(2), ANYTHING)

@@ -225,8 +225,8 @@ async def test_a_failed_connection_names_its_cause(world, tmp_path, monkeypatch,
 
 
 async def test_restic_starts_only_if_a_directory_has_changed_or_its_listing_is_old(world, kind, monkeypatch):
-    reads = Mock(wraps=reader.read_catalog)
-    monkeypatch.setattr(reader, "read_catalog", reads)
+    reads = Mock(wraps=reader._snapshots)
+    monkeypatch.setattr(reader, "_snapshots", reads)
     kind.repository.run("backup", "--stdin", "--tag", ",".join(data_tags("k", VOLUME.name)), stdin="data")
     await kind.complete(VOLUME, Record(key="k", size=4))
     for _ in range(5):

@@ -23,6 +23,7 @@ from __future__ import annotations
 
 import contextlib
 import datetime
+import functools
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
@@ -40,14 +41,28 @@ _SET_ASIDE_PREFIX = "kvorum-set-aside="
 _STAND_IN = -1
 
 
-class SnapshotRow(msgspec.Struct, frozen=True):
-    """A row of ``restic snapshots --json``."""
+class SnapshotRow(msgspec.Struct, frozen=True, dict=True):
+    """A row of ``restic snapshots --json``. It parses its tags once, because it serves many catalogs."""
 
     id: str
     time: datetime.datetime
     tags: tuple[str, ...] = ()
     original: str = ""
     """The id of the snapshot from which restic has made this one."""
+
+    @functools.cached_property
+    def records(self) -> tuple[Record | None, ...]:
+        """The records in the tags. One that can't be decoded is ``None``."""
+        return tuple(_decoded(tag) for tag in self.tags if tag.startswith(_RECORD_PREFIX))
+
+    @functools.cached_property
+    def data(self) -> tuple[str, str, int] | None:
+        """(backup key, backup name, guest id) for a data snapshot, or ``None`` for other snapshots."""
+        key = next((tag.removeprefix(_DATA_PREFIX) for tag in self.tags if tag.startswith(_DATA_PREFIX)), "")
+        for tag in self.tags if key else ():
+            if (parsed := prune.parse_backup_name(f":{tag}")) is not None:
+                return key, tag, parsed[1]
+        return None
 
 
 class Record(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -142,10 +157,11 @@ class Catalog:
 
     def without(self, removed: Collection[str]) -> Catalog:
         """Returns the catalog in which the backups with these data snapshots are garbage, unless pinned."""
-        if self.unreadable:
+        if self.unreadable or not removed:
             return self
         gone = [each for each in self.backups if each.snapshot.id in removed and not each.state.protected]
-        left = tuple(each for each in self.backups if each not in gone)
+        gone_ids = {each.snapshot.id for each in gone}
+        left = tuple(each for each in self.backups if each.snapshot.id not in gone_ids)
         needed = {id for each in left for id in each.records}
         ids = (id for each in gone for id in (each.snapshot.id, *each.records) if id not in needed)
         return replace(self, backups=left, garbage=(*self.garbage, *dict.fromkeys(ids)))
@@ -242,7 +258,7 @@ def catalog_of(snapshots: Sequence[SnapshotRow], skipped: Collection[str] = ()) 
     backups: dict[str, Backup] = {}
     unfinished: list[tuple[SnapshotRow, str, str, int]] = []
     for snapshot in sorted(snapshots, key=lambda row: (row.time, row.id), reverse=True):
-        if (data := _parse_data_tags(snapshot)) is None:
+        if (data := snapshot.data) is None:
             continue
         key, name, vmid = data
         if key not in records:
@@ -318,16 +334,24 @@ def _records(snapshots: Iterable[SnapshotRow]) -> tuple[_Records, set[str]]:
     records = defaultdict[str, list[tuple[str, Record]]](list)
     undecoded = set()
     for snapshot in snapshots:
-        for tag in (tag for tag in snapshot.tags if tag.startswith(_RECORD_PREFIX)):
-            try:
-                record = msgspec.json.decode(unquote(tag.removeprefix(_RECORD_PREFIX)), type=Record)
-                records[record.key].append((snapshot.id, record))
-            except msgspec.MsgspecError:
+        for record in snapshot.records:
+            if record is None:
                 undecoded.add(snapshot.id)
+            else:
+                records[record.key].append((snapshot.id, record))
     return records, undecoded
 
 
+def _decoded(tag: str) -> Record | None:
+    try:
+        return msgspec.json.decode(unquote(tag.removeprefix(_RECORD_PREFIX)), type=Record)
+    except msgspec.MsgspecError:
+        return None
+
+
 def _merged(key: str, records: Sequence[tuple[str, Record]], readable: set[str]) -> Record:
+    if len(records) == 1 and (only := records[0][1]).number == 0 and only.lost is None:
+        return only  # as for most backups
     state = Record(key=key)
     # A record that has vanished has left no id, so the key and its number stand for it.
     numbers = {each.number for _, each in records}
@@ -339,12 +363,3 @@ def _merged(key: str, records: Sequence[tuple[str, Record]], readable: set[str])
         changes = {name: value for name, value in msgspec.structs.asdict(record).items() if value is not None}
         state = msgspec.structs.replace(state, **changes)
     return msgspec.structs.replace(state, lost=tuple(sorted(lost)) or None)
-
-
-def _parse_data_tags(snapshot: SnapshotRow) -> tuple[str, str, int] | None:
-    """Returns (backup key, backup name, guest id) for a data snapshot, or ``None`` for other snapshots."""
-    key = next((tag.removeprefix(_DATA_PREFIX) for tag in snapshot.tags if tag.startswith(_DATA_PREFIX)), "")
-    for tag in snapshot.tags if key else ():
-        if (parsed := prune.parse_backup_name(f":{tag}")) is not None:
-            return key, tag, parsed[1]
-    return None

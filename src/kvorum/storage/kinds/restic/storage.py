@@ -319,8 +319,9 @@ class ResticStorage(BackupStorage[Snapshot]):
             return []
         self._reader.check()  # fail at once if the server is known not to answer
         catalog = self._read(self._postponed.ids())
-        backups = {backup.name: backup for backup in (*catalog.unrecorded, *catalog.backups)}
-        volumes = [self._volume(each) for _, each in sorted(backups.items()) if vmid in (None, each.vmid)]
+        listed = (*catalog.unrecorded, *catalog.backups)
+        backups = {each.name: each for each in listed if vmid in (None, each.vmid)}
+        volumes = [self._volume(each) for _, each in sorted(backups.items())]
         if catalog.unreadable:
             return [msgspec.structs.replace(each, unreadable="place") for each in volumes]
         return volumes
