@@ -9,6 +9,7 @@ from collections.abc import AsyncIterator, Callable, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from weakref import WeakValueDictionary
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
@@ -24,6 +25,7 @@ from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageConfigError, StorageError
 from kvorum.storage.host import guest_devices
 from kvorum.storage.host.probe import Probe, ProbeResult
+from kvorum.storage.host.shared_listing import SharedListing
 from kvorum.storage.imports.same_file import same_file
 from kvorum.storage.kind import NodeResources, StorageKind
 from kvorum.storage.kinds.registry import KINDS, entry_of, loaded_kinds
@@ -67,6 +69,7 @@ class Storages:
         self._probes: dict[tuple[StorageEntryKey, Hashable], Probe[StorageStatus]] = {}
         self._owner_probes: dict[StorageEntryKey, Probe[frozenset[int]]] = {}
         self._hung_listings: dict[tuple[StorageEntryKey, frozenset[str]], Probe[list[Volume]]] = {}
+        self._listings = WeakValueDictionary[Hashable, SharedListing[ProbeResult[list[Volume]]]]()
         mounts = mounts or Mounts(paths.run / "mounts", lambda storage: password_of(store, storage))
         open_volumes = opened.OpenVolumes(partial(frozen, claimants))
         self._own_mounts = own_mounts.OwnMounts(paths.state)
@@ -311,20 +314,29 @@ class Storages:
 
         If an earlier listing still hangs, this method first waits for it to end, so that hanging threads
         don't pile up. The method then lists the volumes anew, because the earlier result may be outdated.
+        Callers with the same arguments share a listing that begins after their calls.
         """
         kind = self.get(storage)
         key = (_key(kind.entry), frozenset(content))
-        if (hung_probe := self._hung_listings.get(key)) is not None and hung_probe.is_running:
-            hung_result = await hung_probe.ask(CONTENT_DEADLINE_S)
-            if hung_probe.is_running:
-                raise StorageError(hung_result.error).because(ErrorCode.STORAGE_UNAVAILABLE, storage=storage)
-        self._hung_listings.pop(key, None)
-        probe = Probe(f"storage '{storage}'", lambda: kind.list_blocking(vmid, content), kind.timeout_message)
-        try:
-            result = await probe.ask(CONTENT_DEADLINE_S)
-        finally:
-            if probe.is_running:
-                self._hung_listings[key] = probe
+
+        def hangs() -> bool:
+            return key in self._hung_listings and self._hung_listings[key].is_running
+
+        async def listing() -> ProbeResult[list[Volume]]:
+            if hangs():
+                hung_result = await (hung_probe := self._hung_listings[key]).ask(CONTENT_DEADLINE_S)
+                if hung_probe.is_running:
+                    return replace(hung_result, value=None)
+            self._hung_listings.pop(key, None)
+            listed = partial(kind.list_blocking, vmid, content)
+            probe = Probe(f"storage '{storage}'", listed, kind.timeout_message)
+            try:
+                return await probe.ask(CONTENT_DEADLINE_S)
+            finally:
+                if probe.is_running:
+                    self._hung_listings[key] = probe
+
+        result = await self._listings.setdefault((key, vmid), SharedListing()).get(listing, hangs)
         if result.value is None:
             raise StorageError(result.error).because(ErrorCode.STORAGE_UNAVAILABLE, storage=storage)
         return identities.labelled(self._store, result.value)

@@ -11,6 +11,7 @@ import subprocess
 import tarfile
 import threading
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from patient_loop import fast_forward
@@ -20,7 +21,7 @@ from storage_world import ROOT, File, World
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Identity
-from kvorum.storage import StorageError, Storages
+from kvorum.storage import StorageError, Storages, prune
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.model import Volume
 
@@ -294,6 +295,46 @@ async def test_a_name_that_contradicts_the_format_is_refused(world: World, suffi
     with pytest.raises(ParameterError) as caught:
         await world.call("POST", "/nodes/n1/storage/local/content", params)
     assert f"end it with '.{format}'" in caught.value.errors["filename"]
+
+
+async def test_parallel_callers_share_a_listing_that_begins_after_their_calls(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    storages, may_end, calls = world.services.get(Storages), threading.Event(), []
+
+    def listing(self: DirectoryStorage, vmid: int, content: object) -> list[object]:
+        calls.append(vmid)
+        volume = Volume(volid="local:disk", content="images", format="raw", size=len(calls), vmid=vmid)
+        may_end.wait(10)
+        return [volume]
+
+    monkeypatch.setattr(DirectoryStorage, "list_blocking", listing)
+    tasks = [asyncio.create_task(storages.content("local", 100)) for _ in range(100)]
+    await asyncio.sleep(0)
+    tasks.pop(1).cancel()
+    may_end.set()
+    assert [listed[0].size for listed in await asyncio.gather(*tasks)] == [1, *[2] * 98]
+    assert (await storages.content("local", 100))[0].size == 3
+
+    may_end.clear()
+    fast_forward(200)
+    errors = await asyncio.gather(*(storages.content("local", 100) for _ in range(9)), return_exceptions=True)
+    may_end.set()
+    assert all("did not answer" in str(each) for each in errors)
+    assert len(calls) == 4
+
+
+async def test_a_guests_listing_parses_no_names_of_other_guests(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    storages = world.services.get(Storages)
+    folder = storages.get("local").file(VolumeId("local", "backup/any")).parent
+    folder.mkdir(parents=True, exist_ok=True)
+    for vmid in (*range(100, 150), 1100):
+        (folder / f"vzdump-qemu-{vmid}-2026_03_13-21_00_04.vma").touch()
+    monkeypatch.setattr(prune, "parse_backup_name", parse := Mock(wraps=prune.parse_backup_name))
+    assert [each.vmid for each in await storages.content("local", 100, ("backup",))] == [100]
+    assert parse.call_count == 2
 
 
 async def test_listings_of_a_hung_storage_use_one_thread_and_return_nothing_outdated(

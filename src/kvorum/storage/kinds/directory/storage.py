@@ -457,7 +457,9 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
         for content_type in _FOLDERS:
             if content_type not in self.entry.content or (content and content_type not in content):
                 continue
-            for path in self._folder(content_type).glob("[!.]*"):
+            # Parsing the names of all guests' backups would cost a hundred times as much.
+            pattern = "[!.]*" if vmid is None else f"[!.]*{vmid}-*"
+            for path in self._folder(content_type).glob(pattern):
                 if content_type == "backup":
                     volumes += self._backup(path, vmid)
                 elif vmid is None:

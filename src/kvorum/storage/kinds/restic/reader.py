@@ -1,8 +1,8 @@
 """Reads the catalog (the list of backups) of a restic repository, and remembers whether that succeeded.
 
-This module starts restic as rarely as possible, because each restic process may spend half a second of processor
-time on deriving the encryption key. Concurrent callers share one read of the catalog, and a storage's status
-is taken from the last read.
+This module starts restic as rarely as possible, because each restic process may spend half a second on
+deriving the encryption key. Concurrent callers share one read of the catalog, and a storage's status is taken
+from the last read.
 
 Each read lists the names of the snapshots' files anew, so no catalog is stale. A name is the checksum of the
 file's content, so restic loads only the files with new names. It loads all of them every five minutes, and
