@@ -98,6 +98,8 @@ class Bench:
         backups = node.services.get(GuestBackups)
         self.jobs = BackupJobs(node.manager, backups, News(), node.paths.state / "runs")  # type: ignore[arg-type]
         self.memory: dict[str, int] = {}
+        self.tracking_s = 0.0
+        """The processor time that ``track_memory`` has used."""
 
     async def setup(self, data_mib: int, large_gib: int, vmids: Sequence[int]) -> None:
         """Create the guests ``vmids`` with their disks."""
@@ -210,12 +212,14 @@ class Bench:
 
         async def watch() -> None:
             while True:
+                began = time.thread_time()
                 for child in psutil.Process().children():
                     with contextlib.suppress(psutil.Error, OSError):
                         if "kvorum.backup.worker" in child.cmdline():
                             status = Path(f"/proc/{child.pid}/status").read_text()
                             peak = int(status.partition("VmHWM:")[2].split()[0]) >> 10
                             self.memory[phase] = max(peak, self.memory.get(phase, 0))
+                self.tracking_s += time.thread_time() - began
                 await asyncio.sleep(0.1)
 
         task = asyncio.create_task(watch())

@@ -1,4 +1,4 @@
-"""Measures backups of a running VM to a restic repository. Needs QEMU, restic and root, but no lab.
+"""Measures backups of a paused VM to a restic repository. Needs QEMU, restic and root, but no lab.
 
 Each round uses a new repository, and measures the processor time of three steps. ``first`` is a backup of the
 whole disk. ``next`` is a backup after 20 writes of 1 MiB at random offsets. ``restore`` restores that backup
@@ -36,11 +36,11 @@ from kvorum.storage.kinds.restic.storage import ResticStorage
 WRITES = 20
 
 
-async def seconds(work: Awaitable[object]) -> float:
-    """Returns the processor time of all processes during ``work``."""
-    before = used_s()
+async def seconds(bench: Bench, work: Awaitable[object]) -> float:
+    """Returns the processor time of all processes during ``work``, without the bench's own."""
+    before = used_s() - bench.tracking_s
     await work
-    return used_s() - before
+    return used_s() - bench.tracking_s - before
 
 
 async def change(bench: Bench, data_mib: int, rng: random.Random) -> list[int]:
@@ -68,9 +68,9 @@ async def one_round(bench: Bench, storage: ResticStorage, data_mib: int, seed: i
     for name in ("first", "next"):
         await change(bench, data_mib, random.Random(f"{seed} {name}"))
         with bench.track_memory("backup"):
-            figures[f"{name}_s"] = await seconds(bench.jobs.run(job, Lines(), "root@pam"))
+            figures[f"{name}_s"] = await seconds(bench, bench.jobs.run(job, Lines(), "root@pam"))
         baseline = asyncio.to_thread(plain.run, "backup", str(bench.disk(DATA)), deadline_s=3600)
-        figures[f"{name}_baseline_s"] = await seconds(baseline)
+        figures[f"{name}_baseline_s"] = await seconds(bench, baseline)
         backup = (await node.storages.content(storage.id))[-1]
         figures[f"{name}_added_mib"] = backup.used / MIB
 
@@ -85,8 +85,8 @@ async def one_round(bench: Bench, storage: ResticStorage, data_mib: int, seed: i
         subprocess.run(["sync", f"{root}/copy{bench.disk(DATA)}"], check=True)
 
     with bench.track_memory("restore"):
-        figures["restore_s"] = await seconds(restore())
-    figures["restore_baseline_s"] = await seconds(asyncio.to_thread(restore_baseline))
+        figures["restore_s"] = await seconds(bench, restore())
+    figures["restore_baseline_s"] = await seconds(bench, asyncio.to_thread(restore_baseline))
     await asyncio.to_thread(subprocess.run, ["cmp", bench.disk(DATA), bench.disk(RESTORED)], check=True)
     for name in ("vault", "plain", "copy"):
         shutil.rmtree(root / name)
@@ -105,7 +105,7 @@ async def measure(root: Path, rounds: int, data_mib: int) -> None:
         await world.shared.write("priv/storage/vault.pw", "bench")
         storage = bench.node.storages.get("vault")
         assert isinstance(storage, ResticStorage)
-        await bench.node.manager.start(DATA)
+        await bench.node.manager.start(DATA, paused=True)
         for seed in range(rounds):
             for name, value in (await one_round(bench, storage, data_mib, seed)).items():
                 figures[name].append(value)

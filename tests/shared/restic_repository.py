@@ -43,6 +43,11 @@ def lock(path: Path, *, exclusive: bool, pid: int = 0) -> Path:
     return _store(path / "locks", _sealed(_MASTER, content))
 
 
+def add_snapshot(path: Path, row: dict[str, object]) -> Path:
+    """Adds a snapshot like a row of ``restic snapshots --json``, without starting restic."""
+    return _store(path / "snapshots", _sealed(_MASTER, row))
+
+
 def _sealed(key: bytes, value: object) -> bytes:
     nonce = os.urandom(16)
     data = Cipher(algorithms.AES(key[:32]), modes.CTR(nonce)).encryptor().update(json.dumps(value).encode())

@@ -65,7 +65,9 @@ def parse_backup_name(volid: str) -> tuple[str, int, datetime.datetime] | None:
     name = volid.partition(":")[2]
     try:
         if match := _NAME.fullmatch(name):
-            at = datetime.datetime.strptime(match["at"], "%Y_%m_%d-%H_%M_%S")
+            # strptime takes ten times as long, and a listing parses thousands of names.
+            year, month, day, hour, minute, second = map(int, match["at"].replace("-", "_").split("_"))
+            at = datetime.datetime(year, month, day, hour, minute, second)
             return (match["type"], int(match["vmid"]), at) if at.year in YEARS else None
         if match := _SERVER_NAME.fullmatch(name):
             at = datetime.datetime.fromtimestamp(datetime.datetime.fromisoformat(match["at"]).timestamp())
