@@ -13,6 +13,7 @@ import psutil
 import pytest
 from guests_world import World
 from restic_repository import PASSWORD, create_repository, lock, needs_restic
+from restic_servers import needs_rest_and_sftp, serving_sftp
 from saved_guest import MIB, Saved
 from skips import needs_qemu
 
@@ -22,6 +23,8 @@ from kvorum.backup.restore.restore import Restores
 from kvorum.backup.worker import client
 from kvorum.core.ids import VolumeId
 from kvorum.operations.restoring import RestoreOptions
+from kvorum.storage.kinds.restic.locks import remove_stale_locks
+from kvorum.storage.kinds.restic.repository import Repository
 
 pytestmark = [needs_qemu, needs_restic]
 
@@ -298,3 +301,18 @@ async def test_the_manual_restores_a_disk_with_restic_alone(vault, tmp_path):
     script = re.sub(r"backup/vzdump\S+", backup.volid.partition(":")[2], script)
     subprocess.run(["sh", "-ec", script], cwd=tmp_path, env=vault.kind.repository.environment(), check=True)
     assert (tmp_path / "disk.raw").read_bytes() == disks["scsi0"]
+
+
+@needs_rest_and_sftp
+async def test_an_unreadable_lock_on_a_server_goes_only_if_restic_refuses_other_locks(tmp_path, monkeypatch):
+    """restic 0.18 needs 35 s for each refusal. restic 0.14 ignores such a lock."""
+    async with serving_sftp(tmp_path / "server", monkeypatch) as server:
+        address, folder = server.settings["repository"], str(tmp_path / "state")
+        repository = Repository(storage="vault", address=address, password=PASSWORD, folder=folder)
+        (unreadable := server.folder / "locks" / ("0" * 64)).write_bytes(bytes(200))
+        await asyncio.to_thread(remove_stale_locks, repository)
+        (seen,) = tmp_path.glob("state/unreadable-locks/vault/*")
+        os.utime(seen, (0, 0))
+        await asyncio.to_thread(remove_stale_locks, repository)
+        assert unreadable.exists() == (repository.version() < (0, 16))
+        await asyncio.to_thread(repository.run, "backup", "--stdin", stdin="data")
