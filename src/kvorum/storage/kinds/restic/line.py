@@ -85,7 +85,7 @@ def patiently(
 async def awaited_patiently(work: Callable[[], Awaitable[T]]) -> T:
     """Like ``patiently``, for the event loop."""
     with _Tries(PAUSES_S, math.inf) as tries:
-        while True:
+        while True:  # own loop: the pauses grow, and end with the error
             try:
                 return await work()
             except LineDown as error:
