@@ -85,6 +85,7 @@ class Conditions:
         on: Iterable[Source] = (),
         every_s: float | None = INTERVAL_S,
         while_: Callable[[], object] = lambda: True,
+        gathers: Callable[[], object] = lambda: False,
     ) -> None:
         """Register a condition, such as "a storage is nearly full". The options are those of ``Reconciler``.
 
@@ -92,15 +93,21 @@ class Conditions:
         from them. ``node_of`` returns the node that an object belongs to. There is a separate event for each
         node, so that a matcher can choose by ``hostname``. ``follows`` returns an object's ``Event.follows``.
         An object that outlasts that outage is reported again, as news of its own.
+
+        ``gathers`` returns whether this node holds news that no other node could find any more. The node then
+        goes on checking, even if one with a lower id has returned.
         """
         store = self._store
 
+        def checks() -> object:
+            return is_reporter(store.membership, store.node) or (store.membership.quorate and gathers())
+
         async def step() -> None:
-            if is_reporter(store.membership, store.node):
+            if checks():
                 await self.check(name)
 
         def repeats() -> object:
-            return is_reporter(store.membership, store.node) and while_()
+            return checks() and while_()
 
         self._conditions[name] = _Condition(find_affected, make_event, node_of, follows)
         on = [*on, store.watch_membership]

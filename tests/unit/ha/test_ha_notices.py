@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import itertools
 import json
 from functools import partial
@@ -160,6 +161,34 @@ async def test_a_recovery_is_reported_if_the_node_is_back_before_the_guest_runs(
     for _ in range(3):
         await cluster.sees(1, source="")
     assert len(cluster.texts) == 1
+
+
+@pytest.mark.parametrize("told", [[], [101]], ids=["alone", "beside the returned node"])
+async def test_a_recovery_is_reported_if_the_failed_node_returns_as_the_one_that_reports(
+    told: list[int],
+) -> None:
+    store, events = MemoryStore("n2"), asyncio.Queue[Event]()
+
+    async def show(*running: int, is_back: bool) -> None:
+        members = Member("n1", 1, "", is_back), Member("n2", 2, "", True)
+        store.set_membership(Membership("lab", members, True, 1))
+        guest = {"state": "started", "node": "n2", "recovered_from": "" if is_back else "n1"}
+        guests = {f"vm:{vmid}": guest | {"running": runs} for vmid, runs in enumerate(running, 100)}
+        await store.write("ha/manager_status", json.dumps({"service_status": guests}))
+
+    conditions = Conditions(store, events.put)
+    notices.register(conditions, store)
+    await show(1, 0, is_back=False)
+    await conditions.check("ha-recovered")
+    await show(1, 0, is_back=True)
+    await store.write("notification-state.json", json.dumps({"ha-recovered": [f"n1 vm:{n}" for n in told]}))
+    running = asyncio.create_task(conditions.run())
+    try:
+        await show(1, 1, is_back=True)
+        event = await asyncio.wait_for(events.get(), 10)
+    finally:
+        running.cancel()
+    assert [each["vmid"] for each in event.data["guests"]] == sorted({100, 101} - set(told))
 
 
 async def test_a_slow_guest_delays_the_others_message_only_briefly() -> None:

@@ -70,6 +70,7 @@ def register(conditions: Conditions, store: Store) -> None:
         recoveries.event,
         lambda key: key.partition(" ")[0],
         while_=lambda: store.read(FILE),
+        gathers=recoveries.is_gathering,
     )
     add("ha-error", failed, errors.event, errors.node_of, while_=lambda: errors.waiting)
 
@@ -168,6 +169,10 @@ class _Recoveries:
         self._awaited: dict[str, _Recovery] = {}
         self._last_look = 0.0
 
+    def is_gathering(self) -> bool:
+        """Returns whether this node knows of a recovery that is not reported yet."""
+        return bool(self._awaited)
+
     def look(self, record: ManagerStatus, reported: set[str], now: float) -> set[str]:
         """Returns the keys that count as reported from now on."""
         statuses = record.resources
@@ -190,7 +195,7 @@ class _Recoveries:
 
     def event(self, keys: Sequence[str]) -> Event:
         """Returns the event for the new keys of one failed node."""
-        recoveries = sorted((self._awaited[key] for key in keys), key=lambda each: vmid_of(each.sid))
+        recoveries = sorted((self._awaited.pop(key) for key in keys), key=lambda each: vmid_of(each.sid))
         source, guests = recoveries[0].source, [self._row(each) for each in recoveries]
         data = {"failed-node": source, "count": len(guests), "guests": guests}
         return Event("ha-recovered", "warning", {"hostname": source}, data)
