@@ -15,6 +15,7 @@ import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import IO
+from unittest.mock import Mock
 
 import guests_world
 import pytest
@@ -23,6 +24,7 @@ from guests_world import Lines, Node, World
 from skips import needs_qemu
 from typical_hardware import disk_options
 
+from kvorum.blocks import nbd
 from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.guests.gate import Kind, Operation, Origin, gate
 from kvorum.operations.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, running
@@ -312,6 +314,19 @@ async def test_a_disk_that_fails_is_named_as_the_cause(point_guest: PointGuest, 
                 await point_guest.request("write 0 1M")
             await point_guest.read(point.disks["scsi0"])
     assert "space" not in str(raised.value)
+
+
+async def test_a_pause_by_ha_is_named_as_the_cause(
+    point_guest: PointGuest, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    manager = point_guest.node.manager
+    await manager.start(100)
+    with pytest.raises(GuestError, match=r"no answer in time; the VM was paused by HA$"):
+        async with point_guest.points.take(100, "backup", point_guest.log) as point:
+            monkeypatch.setattr(manager.gate, "pause_of", lambda vmid: "paused by HA")
+            with point.disks["scsi0"].open() as source:
+                monkeypatch.setattr(nbd._Connection, "_answer", Mock(side_effect=TimeoutError))
+                source.read(0, MIB)
 
 
 def leave_free(monkeypatch: pytest.MonkeyPatch, gib: int) -> None:

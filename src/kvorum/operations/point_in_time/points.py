@@ -673,9 +673,11 @@ class PointsInTime(Participant):
             return active.point.lost_reason
         if active.guest is None:
             return str(error)
-        noun = active.point.config.type.noun
+        noun, pause = active.point.config.type.noun, self._manager.gate.pause_of(active.point.vmid)
         if await active.guest.process.wait(QEMU_EXIT_WAIT_S):
             return f"the {noun} stopped while its disks were being read"
+        if pause and not error.code:  # a frozen QEMU sends no error
+            return f"{error}; the {noun} was {pause}"
         if error.code != failure.INVALID_VIEW or not active.scratch:
             return failure.unreadable(error, noun)
         age_s = time.monotonic() - active.began
