@@ -405,6 +405,11 @@ class GuestManager:
         self.require_running(vmid)
         return cast("RunningGuest", self.qemu(vmid))
 
+    def require_unfrozen_qemu(self, vmid: int) -> RunningGuest:
+        """Like ``require_qemu``, for a user's request that is no operation of the gate."""
+        self.gate.check_not_paused(vmid)
+        return self.require_qemu(vmid)
+
     def agent(self, vmid: int) -> AgentChannel:
         """Returns a guest's agent channel. Raises ``GuestError`` if the guest is off or has no agent."""
         guest = self.require_qemu(vmid)

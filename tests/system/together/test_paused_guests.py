@@ -48,6 +48,26 @@ async def test_the_journal_does_not_advise_to_stop_a_paused_guest(
     assert "qm stop" in guest.unresponsive_message
 
 
+async def test_a_paused_vm_gets_no_command_that_it_would_carry_out_later(network: Network) -> None:
+    await network.cluster.create(100, agent=1, serial0="socket", start=1)
+    network.freeze()
+    network.moments.clear()
+    for verb, path, parameters in (
+        ("PUT", f"{VM}/sendkey", {"key": "ctrl-alt-delete"}),
+        ("POST", f"{VM}/monitor", {"command": "system_reset"}),
+        ("POST", f"{VM}/agent/shutdown", {}),
+        ("POST", f"{VM}/agent/exec", {"command": ["true"]}),
+        ("GET", f"{VM}/agent/info", {}),
+        *(("POST", f"{VM}/{console}proxy", {}) for console in ("vnc", "term", "spice")),
+        *(("GET", f"/kvorum{VM}/{picture}", {}) for picture in ("screenshot", "preview")),
+    ):
+        with pytest.raises(KvorumError, match=f"VM 100 is {PAUSE}"):
+            await network.cluster.call(verb, path, parameters)
+    assert not {"send-key", "human-monitor-command", "guest-shutdown", "screendump"} & set(network.moments)
+    network.thaw()
+    await network.cluster.call("PUT", f"{VM}/sendkey", {"key": "a"})
+
+
 @pytest.mark.parametrize("error", ["", "Input/output error"])
 async def test_a_disk_that_is_silent_during_the_pause_has_not_failed(
     network: Network, monkeypatch: pytest.MonkeyPatch, error: str

@@ -11,6 +11,7 @@ from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 from driven_clock import hurry
@@ -267,7 +268,7 @@ class Files:
 
 
 def context(channel: AgentChannel, qemu: Qemu | None = None) -> Any:
-    manager = SimpleNamespace(agent=lambda vmid: channel, require_qemu=lambda vmid: qemu)
+    manager = SimpleNamespace(agent=lambda vmid: channel, require_qemu=lambda vmid: qemu, gate=Mock())
     return SimpleNamespace(service=lambda kind: manager if kind is GuestManager else None)
 
 

@@ -149,6 +149,14 @@ class Gate:
         """Returns why a participant has frozen a guest, or ""."""
         return next(filter(None, (one.pause_of(vmid) for one in self._participants())), "")
 
+    def check_not_paused(self, vmid: int) -> None:
+        """Raise ``GuestLocked`` if a participant has frozen a guest.
+
+        A frozen guest would carry a command out after its thaw, long after the request has failed.
+        """
+        if pause := self.pause_of(vmid):
+            raise GuestLocked(f"{self._registry.label(vmid)} is {pause}").meaning(Failure.TRY_AGAIN)
+
     async def started_by_others(self, vmids: Collection[int]) -> frozenset[int]:
         """Returns the guests among ``vmids`` that the host's boot must leave to a participant."""
         return frozenset[int]().union(*[await one.starts_at_boot(vmids) for one in self._participants()])
@@ -182,9 +190,8 @@ class Gate:
 
     def ask_participants(self, operation: Operation) -> None:
         """Raise ``KvorumError`` if the guest's type or a participant refuses the operation."""
-        # A frozen QEMU would carry a command out after its thaw, long after the operation has failed.
-        if operation.kind is not Kind.STOP and (pause := self.pause_of(operation.vmid)):
-            raise GuestLocked(f"{self._registry.label(operation.vmid)} is {pause}").meaning(Failure.TRY_AGAIN)
+        if operation.kind is not Kind.STOP:
+            self.check_not_paused(operation.vmid)
         try:
             if (type := self._registry.type_of(operation.vmid)) not in operation.kind.rules.types:
                 raise GuestError(

@@ -23,6 +23,7 @@ from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.status.row import guest_row
 from kvorum.lifecycle import container_runner as runner
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations.container.methods import console, files
 
 TEXT = "rootfs: lvm:vm-200-disk-0,size=1G\n"
 CONFIG = ContainerConfig.parse(200, TEXT, "nodes/n1/lxc/200.conf")
@@ -163,3 +164,15 @@ def test_an_interrupted_write_leaves_no_folder(tmp_path: Path) -> None:
     files.write(files.settings.with_name("running.conf.new"), "")
     files.remove()
     assert not files.settings.parent.exists()
+
+
+async def test_a_container_that_ha_has_paused_gets_no_file_and_no_console(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    node = Node(tmp_path, monkeypatch)
+    await node.store.write("nodes/n1/lxc/200.conf", TEXT)
+    monkeypatch.setattr(node.manager.gate, "pause_of", lambda vmid: "paused by HA")
+    context = Mock(service={GuestManager: node.manager, runner.ContainerRunner: Mock()}.get)
+    for method in (files.push, console.terminal):
+        with pytest.raises(GuestError, match="CT 200 is paused by HA"):
+            await method(context, Mock(vmid=200))

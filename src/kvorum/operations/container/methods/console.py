@@ -47,6 +47,7 @@ async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
     """
     if p.shell:  # the right to set ``cmode``
         ctx.require(f"/vms/{p.vmid}", "VM.Config.Options")
+    ctx.service(GuestManager).gate.check_not_paused(p.vmid)
     guest = ctx.service(ContainerRunner).require(p.vmid)
     config = guest.config
     cmode = "shell" if p.shell else config.cmode

@@ -10,6 +10,7 @@ from pydantic import Field
 from kvorum.container.inside import transfer
 from kvorum.interface import Command, Context, RootOnly, TaskLog, Where, Work, method
 from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import ContainerPath
 
 _BASE = "/kvorum/nodes/{node}/lxc/{vmid}"
@@ -37,6 +38,7 @@ class FileParameters(ContainerPath):
         commands=(Command("pct push", "vmid", "file", "path"),))  # fmt: skip
 async def push(ctx: Context, p: FileParameters) -> Work:
     """Copy a file from the node into a running container. The owner and the group are the container's."""
+    ctx.service(GuestManager).gate.check_not_paused(p.vmid)
     return _work(ctx, "push_file", p.vmid, lambda pid: transfer.push(pid, Path(p.file), p.path, p.access))
 
 

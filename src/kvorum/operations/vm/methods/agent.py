@@ -133,7 +133,9 @@ class PasswordParameters(VmPath):
 async def _ask(
     ctx: Context, vmid: int, command: str, arguments: Mapping[str, object] | None = None
 ) -> object:
-    agent = ctx.service(GuestManager).agent(vmid)
+    manager = ctx.service(GuestManager)
+    manager.gate.check_not_paused(vmid)
+    agent = manager.agent(vmid)
     deadline_s = _FREEZE_S if command in ("fsfreeze-freeze", "fsfreeze-thaw", "fstrim") else 10.0
     try:
         return await agent.execute(f"guest-{command}", arguments, deadline_s=deadline_s)
@@ -147,12 +149,13 @@ async def _ask(
 
 
 async def _run_command(ctx: Context, vmid: int, command: str) -> Answer:
+    manager = ctx.service(GuestManager)
+    manager.gate.check_not_paused(vmid)
     if command in _WITHOUT_ANSWER:
-        manager = ctx.service(GuestManager)
         await _send_power_command(manager.agent(vmid), manager.require_qemu(vmid), f"guest-{command}")
         return {"result": {}}
     if command == "fstrim":
-        async with ctx.service(GuestManager).passing_trims(vmid, Origin.USER):
+        async with manager.passing_trims(vmid, Origin.USER):
             return {"result": await _ask(ctx, vmid, command)}
     return {"result": _with_json_booleans(await _ask(ctx, vmid, command))}
 

@@ -100,7 +100,7 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
     from kvorum.lifecycle.vm.console import display, rfb
 
     manager = ctx.service(GuestManager)
-    guest = manager.require_qemu(p.vmid)
+    guest = manager.require_unfrozen_qemu(p.vmid)
     vga_type = guest.config.vga.type
     if vga_type.startswith("serial"):
         raise GuestError(f"VM {p.vmid}: its display is {vga_type}; use 'termproxy'")
@@ -128,7 +128,7 @@ async def display(ctx: Context, p: DisplayParameters) -> DisplayOffer:
         commands=(Command("qm terminal", "vmid", output="console"),))  # fmt: skip
 async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
     """Open a console for a running VM's serial port, and get the ticket and port to connect with."""
-    guest, ports = ctx.service(GuestManager).require_qemu(p.vmid), ctx.service(SerialPorts)
+    guest, ports = ctx.service(GuestManager).require_unfrozen_qemu(p.vmid), ctx.service(SerialPorts)
     sockets = sorted(key for key, value in guest.config.serials.items() if value == "socket")
     if not sockets:
         raise GuestError(
@@ -153,7 +153,7 @@ async def screenshot(ctx: Context, p: VmPath) -> Download[Picture]:
     from kvorum.lifecycle.vm.console import display
 
     manager = ctx.service(GuestManager)
-    guest = manager.require_qemu(p.vmid)
+    guest = manager.require_unfrozen_qemu(p.vmid)
     file = manager.starter.files.path(p.vmid, "png")
     await display.write_screenshot(guest, file)
     return Download(file, "image/png", f"vm-{p.vmid}.png", Picture(filename=str(file)))
@@ -169,7 +169,7 @@ async def preview(ctx: Context, p: PreviewParameters) -> Download[Picture]:
     from kvorum.lifecycle.vm.console.preview import write_preview
 
     manager = ctx.service(GuestManager)
-    guest = manager.require_qemu(p.vmid)
+    guest = manager.require_unfrozen_qemu(p.vmid)
     file = manager.starter.files.path(p.vmid, "preview.png")
     await write_preview(guest, file)
     return Download(file, "image/png", f"vm-{p.vmid}.png", Picture(filename=str(file)))
@@ -181,7 +181,7 @@ async def sendkey(ctx: Context, p: KeyParameters) -> None:
     """Press a key or a combination of keys, such as ``ctrl-alt-delete``, on a VM's keyboard."""
     ctx.service(GuestManager).registry.vm_config(p.vmid)  # raises if the VM does not exist
     keys = [{"type": "qcode", "data": name} for name in p.key.split("-") if name]
-    await ctx.service(GuestManager).require_qemu(p.vmid).monitor.execute("send-key", {"keys": keys})
+    await ctx.service(GuestManager).require_unfrozen_qemu(p.vmid).monitor.execute("send-key", {"keys": keys})
 
 
 @method("POST", f"{_BASE}/monitor", where=Where.NODE, protected=True,
@@ -194,7 +194,7 @@ async def monitor(ctx: Context, p: MonitorParameters) -> str:
     word = p.command.split()[:1]
     if word not in (["info"], ["help"]):
         ctx.require(f"/vms/{p.vmid}", "Sys.Modify")
-    guest = ctx.service(GuestManager).require_qemu(p.vmid)
+    guest = ctx.service(GuestManager).require_unfrozen_qemu(p.vmid)
     return str(await guest.monitor.execute("human-monitor-command", {"command-line": p.command}))
 
 

@@ -55,7 +55,7 @@ async def spice(ctx: Context, p: SpiceParameters) -> ViewerFile[SpiceConfig]:
     connect within 40 s.
     """
     manager = ctx.service(GuestManager)
-    guest = manager.require_qemu(p.vmid)
+    guest = manager.require_unfrozen_qemu(p.vmid)
     if not guest.config.vga.screens:
         raise GuestError(
             f"VM {p.vmid}: its display is '{guest.config.vga.type}', but SPICE needs 'vga: qxl'; set it, "
@@ -93,7 +93,7 @@ async def channel(ctx: Context, p: SpiceSocketParameters) -> WebSocketHandler:
     manager, session = ctx.service(GuestManager), ctx.service(SpiceSessions).find(ticket.session, p.vmid)
     if not ctx.authority.allowed(session.identity, f"/vms/{p.vmid}", "VM.Console"):
         raise PermissionDenied(f"Permission check failed (/vms/{p.vmid}, VM.Console)")
-    guest = manager.require_qemu(p.vmid)
+    guest = manager.require_unfrozen_qemu(p.vmid)
 
     async def relay(socket: WebSocket) -> None:
         if reason := await relay_channel(socket, manager, guest, session):
