@@ -249,7 +249,9 @@ def ha(base: Base) -> Part:
     )
     services.checks.add("watchdog", partial(ha_problems.watchdog_problems, store), every_s=TICK_S)
     services.checks.add("ha-pause", partial(ha_problems.pause_problems, store), every_s=TICK_S)
-    services.checks.add("ha-paused", partial(ha_problems.paused_guests, store, base.paths), every_s=TICK_S)
+    running = get(GuestManager).running
+    paused = partial(ha_problems.paused_guests, store, base.paths, lambda vmid: running(vmid) is not None)
+    services.checks.add("ha-paused", paused, every_s=TICK_S)
     services.checks.add(
         "ha-resets",
         partial(ha_problems.reset_problems, store, base.paths.state),

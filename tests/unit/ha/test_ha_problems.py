@@ -96,14 +96,18 @@ async def test_only_a_node_with_one_link_is_advised_to_add_another(
 
 async def test_the_paused_guests_of_a_node_are_one_problem_without_a_notification(tmp_path: Path) -> None:
     store, paths = MemoryStore("n1"), Paths.under(tmp_path)
-    assert await problems.paused_guests(store, paths) == []
+    running = {100, 101, 200}
+    assert await problems.paused_guests(store, paths, running.__contains__) == []
     paths.ha_pauses.mkdir(parents=True)
-    for sid in ("ct:200", "vm:100", "vm:101"):
+    for sid in ("ct:200", "ct:201", "vm:100", "vm:101"):
         paused = Paused(Pausable(sid, ""), Onset(1, 2, 3), is_killed=sid == "vm:101")
         paths.ha_pause(paused.guest.vmid).write_bytes(msgspec.json.encode(paused))
-    (problem,) = await problems.paused_guests(store, paths)
+    (problem,) = await problems.paused_guests(store, paths, running.__contains__)
     assert problem.message.startswith("HA has paused VM 100, CT 200 on node n1 since ")
     assert OWN_TYPE[problem.code] == "ha-outage"
+    assert await problems.paused_guests(store, paths, lambda _: False) == [], (
+        "a guest that is off is not paused"
+    )
 
 
 async def reset_node(folder: Path, links: int, options: str, timing: str, age_s: float = 0.0) -> MemoryStore:

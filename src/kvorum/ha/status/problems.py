@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import time
+from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
@@ -341,9 +342,10 @@ async def pause_problems(store: Store) -> list[Problem]:
     return [HA_CANNOT_PAUSE.at(Object.node(node), node=node, reason=report.pause_obstacle, cause=cause)]
 
 
-async def paused_guests(store: Store, paths: Paths) -> list[Problem]:
-    """Returns the problem that HA has paused guests of this node."""
-    if not (paused := [each for each in read_all_paused(paths) if _waits(store, each)]):
+async def paused_guests(store: Store, paths: Paths, runs: Callable[[int], bool]) -> list[Problem]:
+    """Returns the problem that HA has paused guests of this node. A guest that is off is only kept off."""
+    paused = [each for each in read_all_paused(paths) if runs(each.guest.vmid) and _waits(store, each)]
+    if not paused:
         return []
     guests = ", ".join(map(label_of, sorted((each.guest.sid for each in paused), key=vmid_of)))
     since = time.strftime("%H:%M:%S", time.localtime(min(each.onset.paused_at for each in paused)))
