@@ -55,3 +55,19 @@ def interface_near(address: ipaddress.IPv4Address) -> str:
             if address in ipaddress.ip_interface(f"{entry.address}/{entry.netmask}").network:
                 return name.partition(":")[0]
     return ""
+
+
+def is_own_address(address: str) -> bool:
+    """Returns whether packets to an IP address stay on this node. Addresses that move count too."""
+    family, version = (socket.AF_INET6, 6) if ":" in address else (socket.AF_INET, 4)
+    try:
+        place = socket.getaddrinfo(address, 0, family, flags=socket.AI_NUMERICHOST)[0][4]
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            probe.bind(place)
+    except OSError:
+        return False
+    if value_in(Path(f"/proc/sys/net/ipv{version}/ip_nonlocal_bind")) != "1":
+        return True
+    # The kernel now binds any address, as keepalived and HAProxy want it.
+    listed = {each.address.partition("%")[0] for card in psutil.net_if_addrs().values() for each in card}
+    return place[0] in listed or ipaddress.ip_address(place[0]).is_loopback

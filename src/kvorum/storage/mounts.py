@@ -129,6 +129,8 @@ class Mounts:
         self._run = run
         self._locks: dict[str, threading.Lock] = {}
         self._cached_errors: dict[str, _CachedError] = {}
+        self._points: dict[Path, str] = {}
+        """Each path as the mount table has it, from the last probe. Resolving a link may hang."""
         self.prepared: set[tuple[object, ...]] = set()
         """The mounts that already have their content folders, such as the folder for ISO images.
 
@@ -191,9 +193,10 @@ class Mounts:
         The result has ``pnfs`` if the server offers that. Raises ``StorageError`` with a clause if the
         options are unknown. Unlike the other methods, this one never waits for a server.
         """
-        found = [each for each in mount_table.read(self._table) if Path(each.path).is_relative_to(mount.path)]
+        point = self._points.get(mount.path, str(mount.path))
+        found = [each for each in mount_table.read(self._table) if f"{each.path}/".startswith(f"{point}/")]
         record = _read_record(self._record_path(mount))  # the kernel does not show an SMB server's port
-        if record is None or str(mount.path) not in (each.path for each in found):
+        if record is None or point not in (each.path for each in found):
             raise StorageError("Kvorum has not mounted it")
         if other := next((each for each in found if each.type not in mount.types), None):
             raise StorageError(f"'{other.path}' is another file system")
@@ -304,6 +307,7 @@ class Mounts:
     def _find(self, path: Path) -> Mounted | None:
         """Returns the mount at a path. If several are stacked there, returns the topmost one."""
         topmost, mount_point = None, str(Path(os.path.realpath(path.parent), path.name))
+        self._points[path] = mount_point
         for mounted in mount_table.read(self._table):
             if mounted.path == mount_point:
                 topmost = mounted

@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
+from kvorum.core.own_interfaces import is_own_address
 from kvorum.core.sandbox_launcher import call
 from kvorum.firewall import connections, netfilter
 from kvorum.network import kernel, rtnetlink
@@ -75,3 +76,16 @@ def test_netfilter_answers() -> None:
     shell("nft add table inet test")
     assert netfilter.table_handle("inet", "test")
     assert connections.of_guest(100) == ([], True)
+
+
+@pytest.mark.parametrize("binds_any", [0, 1])
+def test_a_file_server_is_this_node_only_if_the_node_has_its_address(binds_any: int) -> None:
+    shell(
+        f"for version in 4 6; do echo {binds_any} >/proc/sys/net/ipv$version/ip_nonlocal_bind; done; "
+        "ip link set lo up; ip link add name a type veth peer name b; ip link set dev a up; "
+        "for own in 192.0.2.1/24 192.0.2.2/24 2001:db8::1/64 fe80::1/64; do ip address add $own dev a nodad; "
+        "done"
+    )
+    own = ["127.0.1.1", "::1", "192.0.2.1", "192.0.2.2", "2001:0db8:0:0:0:0:0:1", "fe80::1%a"]
+    others = ["192.0.2.3", "198.51.100.1", "2001:db8::2", "fe80::2%a"]
+    assert list(filter(is_own_address, own + others)) == own

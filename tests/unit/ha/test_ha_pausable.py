@@ -21,6 +21,7 @@ from kvorum.qemu.io_errors import IoError
 from kvorum.server import ha_pausable
 from kvorum.server.ha_pausable import CannotPause, PausableGuests, ports
 from kvorum.storage import Storages
+from kvorum.storage.host import mount_table
 from kvorum.storage.mounts import Mounts
 
 STORAGES = """\
@@ -64,7 +65,7 @@ class Node:
 
     def show(self, folder: str, type: str, options: str) -> None:
         with (self.root / "mountinfo").open("a") as table:
-            table.write(f"1 1 0:40 / {self.root / folder} rw - {type} source {options}\n")
+            table.write(f"1 1 0:40 / {(self.root / folder).resolve()} rw - {type} source {options}\n")
 
     def ports(self, text: str, folder: str = "qemu-server") -> set[int]:
         return ports(parse_config(100, text, f"nodes/n1/{folder}/100.conf"), self.storages)
@@ -178,6 +179,32 @@ async def test_a_mount_whose_way_is_in_doubt_is_an_obstacle(node: Node, change, 
         await result
     with pytest.raises(CannotPause, match=cause):
         node.ports(ON_NFS)
+
+
+async def test_a_mount_behind_a_symbolic_link_is_found(tmp_path: Path) -> None:
+    (real := tmp_path / "real").mkdir()
+    (link := tmp_path / "link").symlink_to(real)
+    node = Node(link)
+    await node.mount()
+    assert node.ports(ON_NFS) == {2049}
+    node.show("nfs/images", "ext4", "rw")
+    with pytest.raises(CannotPause, match="another file system"):
+        node.ports(ON_NFS)
+
+
+def test_a_mount_whose_name_only_begins_alike_is_no_obstacle(node: Node) -> None:
+    node.show("nfs2", "ext4", "rw")
+    assert node.ports(ON_NFS) == {2049}
+
+
+def test_the_mount_table_is_parsed_only_when_it_has_changed(
+    node: Node, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(mount_table, "Mounted", parsed := Mock(wraps=mount_table.Mounted))
+    for _ in range(3):
+        node.ports(ON_NFS)
+        node.ports(ON_SMB)
+    assert parsed.call_count == 2
 
 
 OUTAGE = Outage(lost_at=1000, ended_at=1300)

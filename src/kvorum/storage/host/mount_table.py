@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 from collections.abc import Iterator
@@ -29,10 +30,19 @@ class Mounted:
     """The folder of the file system that the mount shows."""
 
 
-def read(table: Path = TABLE) -> Iterator[Mounted]:
-    """Yields the entries of the mount table. For the format, see proc_pid_mountinfo(5)."""
+def read(table: Path = TABLE) -> tuple[Mounted, ...]:
+    """Returns the entries of the mount table. For the format, see proc_pid_mountinfo(5)."""
+    return _parsed(table.read_bytes())
+
+
+@functools.lru_cache(maxsize=1)  # HA asks at each step, for each guest on a file server
+def _parsed(table: bytes) -> tuple[Mounted, ...]:
+    return tuple(_entries(table))
+
+
+def _entries(table: bytes) -> Iterator[Mounted]:
     # The kernel escapes only blanks, tabs and line feeds, so a path may have any other space or line break.
-    for line in filter(None, os.fsdecode(table.read_bytes()).split("\n")):
+    for line in filter(None, os.fsdecode(table).split("\n")):
         mount_fields, _, rest = line.partition(" - ")
         fields, system_fields = mount_fields.split(" "), rest.split(" ")
         major, _, minor = fields[2].partition(":")

@@ -10,7 +10,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import re
-import socket
 import time
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
@@ -21,6 +20,7 @@ from typing import Any, Self, TypeVar, cast
 from kvorum.core import clock
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
+from kvorum.core.own_interfaces import is_own_address
 from kvorum.core.reconciler import until
 from kvorum.storage.entry import StorageEntry, flag
 from kvorum.storage.errors import StorageError
@@ -89,7 +89,7 @@ class NetworkStorage(DirectoryStorage):
             if other_ways.fullmatch(option):
                 raise StorageError(f"it is mounted with {option}")
             # The kernel may then write to the exported files without a packet (NFS LOCALIO).
-            if option.startswith("addr=") and _is_own_address(option.removeprefix("addr=")):
+            if option.startswith("addr=") and is_own_address(option.removeprefix("addr=")):
                 raise StorageError("this node is its server")
 
     async def activate(self) -> None:
@@ -265,16 +265,6 @@ class NetworkStorage(DirectoryStorage):
 
         await clock.sleep(CHECK_EVERY_S)
         return await until(failure, every_s=CHECK_EVERY_S)
-
-
-def _is_own_address(address: str) -> bool:
-    family = socket.AF_INET6 if ":" in address else socket.AF_INET
-    try:
-        with socket.socket(family, socket.SOCK_DGRAM) as probe:
-            probe.bind(socket.getaddrinfo(address, 0, family, flags=socket.AI_NUMERICHOST)[0][4])
-    except OSError:
-        return False
-    return True
 
 
 def _run_blocking(work: Coroutine[Any, Any, T]) -> T:
