@@ -6,14 +6,16 @@ import hashlib
 import os
 import socket
 import subprocess
+import sys
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import image_servers
 import pytest
 from image_servers import entry, oci_archive, tar_of
-from plain_containers import cluster, create, image, needs_mounts, plain_runner, root_of  # noqa: F401
+from plain_containers import PlainContainer, cluster, create, image, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import Task, ThreeNodes
 
 from kvorum.container import inside
@@ -25,6 +27,7 @@ from kvorum.guests.registry import Registry
 from kvorum.guests.status.crashes import Crash
 from kvorum.lifecycle.container_runner import ContainerRunner
 from kvorum.operations.container import image_change
+from kvorum.operations.container import launch as launching
 
 # ruff: noqa: F811
 
@@ -125,6 +128,47 @@ async def test_bad_input_leaves_no_guest_but_a_failed_program_keeps_its_own(
     with pytest.raises(KvorumError, match="CT 200 is created, but it ended with the status 3"):
         await launch(cluster, f"{address}/web")
     assert config(cluster).mounts["mp0"].path == "/var/data"
+
+
+async def test_a_launch_shows_the_address_at_once_and_ends_when_a_declared_port_listens(
+    cluster: ThreeNodes, address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    looks = [set(), {81}, {80, 81}]
+    monkeypatch.setattr(image_change, "WATCH_S", 600)
+    monkeypatch.setattr(launching, "RunningContainer", PlainContainer)
+    monkeypatch.setattr(launching, "_address", AsyncMock(return_value="192.0.2.5"))
+    monkeypatch.setattr(launching, "listening_ports", lambda pid: looks.pop(0))
+    task = await launch(cluster, f"{address}/web")
+    assert task.log.count("has the address 192.0.2.5") == 1 and "runs at 192.0.2.5:80" in task.log
+    assert not looks
+
+
+def test_only_ports_that_listen_beyond_the_loopback_count() -> None:
+    program = """if True:
+        import socket
+        hosts = ["0.0.0.0", "::", "127.0.0.1", "::1", "::ffff:127.0.0.1"]
+        sockets = [socket.socket(socket.AF_INET6 if ":" in host else socket.AF_INET) for host in hosts]
+        for port, (each, host) in enumerate(zip(sockets, hosts), 80):
+            each.bind((host, port))
+            each.listen()
+        client = socket.create_connection(("127.0.0.1", 80))
+        input("\\n")"""
+    command = [
+        "unshare",
+        "--net",
+        "sh",
+        "-ec",
+        'ip link set lo up; exec "$@"',
+        "",
+        sys.executable,
+        "-c",
+        program,
+    ]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as server:
+        assert server.stdout.readline()
+        assert launching.listening_ports(server.pid) == {80, 81}
+        server.kill()
+    assert launching.listening_ports(server.pid) == set()
 
 
 async def test_a_later_volume_takes_over_its_folder(

@@ -8,6 +8,9 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import ipaddress
+import itertools
+import struct
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -41,6 +44,9 @@ from kvorum.operations.volumes.settling import run_to_completion
 from kvorum.store import Store
 
 _FORWARDS = "/kvorum/cluster/forwards"
+_LOOK_S = 0.2
+_LISTENING = "0A"
+"""The state of a listening socket in /proc/net/tcp (proc_net(5))."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -125,9 +131,8 @@ class Applications:
         if not app.start:
             log.line(result(f"{label} is created; 'pct start {vmid}' starts it"))
             return
-        with contextlib.suppress(TimeoutError):
-            watch_s = image_change.WATCH_S
-            await until(lambda: manager.running(vmid) is None, on=[manager.changes], within_s=watch_s)
+        ports = application.ports_in(image.process.ports)
+        await _watch(manager, vmid, ports, log)
         if crashed := manager.crashes.current(vmid):
             raise GuestError(
                 f"{label} is created, but {crashed.crash.reason}; 'pct logs {vmid}' shows its output, and "
@@ -136,7 +141,7 @@ class Applications:
         if manager.running(vmid) is None:
             log.warn(f"{label} has ended at once; 'pct logs {vmid}' shows its output")
         else:
-            await _report(manager, vmid, application.ports_in(image.process.ports), forwards, log)
+            await _report(manager, vmid, ports, forwards, log)
 
     async def _forward(self, ctx: Context, vmid: int, port: Port) -> str:
         """Returns a line for the log."""
@@ -191,22 +196,63 @@ async def _remove(ctx: Context, vmid: int, log: TaskLog) -> None:
         log.warn(f"CT {vmid} stays: {error}; remove it with 'pct destroy {vmid}'")
 
 
-async def _report(
-    manager: GuestManager, vmid: int, ports: Sequence[Port], forwards: Sequence[str], log: TaskLog
-) -> None:
-    config, address = manager.registry.container_config(vmid), ""
-    if leased := next(addresses.leases_of(manager.store, config), None):
-        address = str(leased[2].address)
-        if leased[1].is_private and ports and not forwards:
-            log.line(
-                f"Only the gateway's node and the guests of network '{leased[1].name}' reach that address. "
-                f"For other machines, run 'pvecm forward add PORT {vmid} --to-port {ports[0].inside}'."
-            )
-    elif isinstance(guest := manager.running(vmid), RunningContainer):
+async def _watch(manager: GuestManager, vmid: int, ports: Sequence[Port], log: TaskLog) -> None:
+    """Wait a few seconds, in case the program fails. It counts as up once a declared port listens."""
+    address, wanted = "", {port.inside for port in ports if port.protocol == "tcp"}
+
+    async def is_decided() -> bool:
+        nonlocal address
+        if manager.running(vmid) is not None and not address and (address := await _address(manager, vmid)):
+            log.line(f"CT {vmid} has the address {address}")
+        if not isinstance(guest := manager.running(vmid), RunningContainer):
+            return guest is None
+        return bool(address and wanted and wanted & await asyncio.to_thread(listening_ports, guest.pid))
+
+    with contextlib.suppress(TimeoutError):
+        await until(is_decided, on=[manager.changes], every_s=_LOOK_S, within_s=image_change.WATCH_S)
+
+
+def listening_ports(pid: int) -> set[int]:
+    """Returns the TCP ports that others can reach in a process's network namespace. This call blocks.
+
+    A loopback address doesn't count, because databases listen there while they create their first data.
+    """
+    ports = set()
+    for table in ("tcp", "tcp6"):
+        with contextlib.suppress(OSError), Path(f"/proc/{pid}/net/{table}").open() as lines:
+            for _, local, _, state, *_ in map(str.split, itertools.islice(lines, 1, None)):
+                if state != _LISTENING:
+                    break  # the kernel lists the listening sockets first
+                words, _, port = local.partition(":")
+                numbers = struct.iter_unpack(">I", bytes.fromhex(words))  # each was in the host's byte order
+                host = ipaddress.ip_address(b"".join(struct.pack("=I", *each) for each in numbers))
+                if not (getattr(host, "ipv4_mapped", None) or host).is_loopback:
+                    ports.add(int(port, 16))
+    return ports
+
+
+async def _address(manager: GuestManager, vmid: int) -> str:
+    """Returns a running container's IPv4 address, or ""."""
+    if leased := next(addresses.leases_of(manager.store, manager.registry.container_config(vmid)), None):
+        return str(leased[2].address)
+    if isinstance(guest := manager.running(vmid), RunningContainer):
         with contextlib.suppress(KvorumError, TimeoutError):
             async with asyncio.timeout(10):
                 cards = [each for each in await guest.cards.interfaces() if each["name"] != "lo"]
-            address = next((each["inet"].partition("/")[0] for each in cards if "inet" in each), "")
+            return next((each["inet"].partition("/")[0] for each in cards if "inet" in each), "")
+    return ""
+
+
+async def _report(
+    manager: GuestManager, vmid: int, ports: Sequence[Port], forwards: Sequence[str], log: TaskLog
+) -> None:
+    config, address = manager.registry.container_config(vmid), await _address(manager, vmid)
+    leased = next(addresses.leases_of(manager.store, config), None)
+    if leased and leased[1].is_private and ports and not forwards:
+        log.line(
+            f"Only the gateway's node and the guests of network '{leased[1].name}' reach that address. "
+            f"For other machines, run 'pvecm forward add PORT {vmid} --to-port {ports[0].inside}'."
+        )
     places = ", ".join(f"{address}:{each.inside}" + "/udp" * (each.protocol == "udp") for each in ports)
     where = f" at {places or address}" if address else ""
     log.line(result("; ".join([f"{config.label} ({config.hostname}) runs{where}", *forwards])))
