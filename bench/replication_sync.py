@@ -117,7 +117,8 @@ async def exported(manager: GuestManager, node: str, name: str, *, writable: boo
     export = {"type": "nbd", "id": name, "name": name, "node-name": node, "writable": writable}
     await guest.monitor.execute("block-export-add", export)
     try:
-        yield files.path(100, nbd_server.SOCKET)
+        async with nbd_server.entrance(guest, files, name) as path:
+            yield path
     finally:
         await nbd_server.end_exports(guest.monitor, [name])
 

@@ -6,6 +6,7 @@ root nor a container.
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import shlex
@@ -18,10 +19,13 @@ import pytest
 
 from kvorum.blocks import storage_daemon
 from kvorum.lab.cache import cache_dir, hold
+from kvorum.lab.guest.packages import Apt, FetchFailed
 from kvorum.lab.guest.tools import unpacked_command
+from kvorum.lab.rootfs import SUITE
 from kvorum.vm.synchronous.graph import MIN_QEMU
 
 _FOLDER = "node-qemu"
+_BACKPORTS = f"{SUITE}-backports"
 _PROGRAMS = ("qemu-system-x86_64", "qemu-storage-daemon")
 
 
@@ -41,11 +45,44 @@ def prefer(monkeypatch: pytest.MonkeyPatch, folder: Path) -> bool:
     roots = sorted((program.parents[2] for program in found), key=lambda root: root.stat().st_mtime)
     if not (roots and hold(roots[-1])):
         return False
-    usr, scripts = roots[-1] / "usr", folder / _FOLDER
+    _put_first(roots[-1], monkeypatch, folder)
+    return True
+
+
+def use_backport(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
+    """Put the QEMU of Debian's backports first on the PATH. Skips the test if apt can't fetch it."""
+    try:
+        _put_first(_backport(), monkeypatch, folder)
+    except FetchFailed as error:
+        pytest.skip(f"the QEMU of {_BACKPORTS} is absent: {error}")
+
+
+@functools.cache
+def _backport() -> Path:
+    """Returns a folder with the newest backport and its libraries."""
+    cache = Path(os.environ.get("XDG_CACHE_HOME") or Path.home() / ".cache") / "kvorum-tests/qemu-backport"
+    apt = Apt(cache)
+    sources = (cache / "sources.list").read_text()
+    (cache / "sources.list").write_text(sources + sources.replace(f" {SUITE} ", f" {_BACKPORTS} "))
+    with (cache / "apt.conf").open("a") as settings:
+        settings.write(f'APT::Default-Release "{_BACKPORTS}";\n')
+    apt.update()
+    packages = apt.closure(["qemu-system-x86", "qemu-utils"])
+    if not (version := next(each for each in packages if each.startswith("qemu-system-x86="))).count("~bpo"):
+        raise FetchFailed(f"apt offers only {version}")
+    if not (root := cache / re.sub(r"\W", "-", version)).exists():
+        shutil.rmtree(cache / "new", ignore_errors=True)
+        apt.unpack(packages, cache / "new")
+        (cache / "new").rename(root)
+    return root
+
+
+def _put_first(root: Path, monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
+    usr, scripts = root / "usr", folder / _FOLDER
     libraries = usr / "lib/x86_64-linux-gnu"
     scripts.mkdir(parents=True, exist_ok=True)
     for name in _PROGRAMS:
-        words = unpacked_command(roots[-1], f"usr/bin/{name}")
+        words = unpacked_command(root, f"usr/bin/{name}")
         if name == _PROGRAMS[0]:
             words += ["-L", usr / "share/qemu", "-L", usr / "share/seabios"]
         modules = shlex.quote(str(libraries / "qemu"))
@@ -54,7 +91,6 @@ def prefer(monkeypatch: pytest.MonkeyPatch, folder: Path) -> bool:
         (scripts / name).chmod(0o755)
     monkeypatch.setattr(storage_daemon, "INSTALLATION", (usr,))
     monkeypatch.setenv("PATH", str(scripts), prepend=os.pathsep)
-    return True
 
 
 def is_in_use() -> bool:

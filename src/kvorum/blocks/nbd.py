@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvorum.blocks.block_set import BLOCK_BYTES
-from kvorum.blocks.nbd_handshake import ALLOCATION, Refused, decline, open_export
+from kvorum.blocks.nbd_handshake import ALLOCATION, Refused, open_export
 from kvorum.core.guest_errors import GuestError
 
 CHUNK_BYTES = 128 << 10
@@ -40,8 +40,6 @@ few reads.
 """
 DEADLINE_S = 60.0
 """How long a server may answer nothing at all. On a slow link, one request may wait longer behind others."""
-_GREETING_S = 0.1
-"""A server that takes longer to greet a client may be draining."""
 _MAX_TRIM_BYTES = 1 << 30
 _SEND_BYTES = 2 << 20
 """The size of the socket's send buffer. A whole write fits into it, so sending does not block."""
@@ -293,10 +291,10 @@ class _Connection:
         """Whether a write was sent without waiting, and its answer has not been read yet."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
         try:
-            patience_s = _GREETING_S
-            while not self._open(context, patience_s):
-                patience_s *= 2  # the server may just be slow
-                self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
+            _connect(self._socket, path)
+            self.size, flags = open_export(self._socket, export, context)
+            with contextlib.suppress(PermissionError):
+                self._socket.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, _SEND_BYTES)
         except OSError as error:
             self._socket.close()
             if isinstance(error, Refused):
@@ -306,24 +304,7 @@ class _Connection:
         except BaseException:
             self._socket.close()
             raise
-
-    def _open(self, context: str, patience_s: float) -> bool:
-        """Connect to the export. Disconnects again and returns false if the server may be draining.
-
-        QEMU drains its disks for many commands. If a handshake ends meanwhile, the drain and the guest hang
-        until that client leaves. A draining QEMU greets no new client, so a second connection shows this.
-        """
-        with contextlib.suppress(PermissionError):
-            self._socket.setsockopt(socket.SOL_SOCKET, _SNDBUFFORCE, _SEND_BYTES)
-        _connect(self._socket, self._path)
-        self.size, flags = open_export(self._socket, self._receive, self.export, context)
         self.can_trim = bool(flags & _CAN_TRIM)
-        with socket.socket(socket.AF_UNIX, socket.SOCK_STREAM) as probe:
-            _connect(probe, self._path)
-            if not (is_greeted := _is_readable(probe, patience_s)):
-                self.close()
-            decline(probe)
-        return is_greeted
 
     def close(self) -> None:
         """Close the connection."""

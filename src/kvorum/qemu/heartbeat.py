@@ -33,7 +33,7 @@ RECONNECT_DELAY_S = 5.0
 
 QEMU closes its sockets before it exits, so a lost connection may just mean that QEMU is about to exit.
 """
-_NO_DEADLINE_S = 1e8
+NO_DEADLINE_S = 1e8
 
 
 class NoMonitor(Monitor):
@@ -67,9 +67,9 @@ async def run_heartbeat(guest: RunningGuest, address: str) -> None:
         timer = asyncio.get_running_loop().call_later(UNRESPONSIVE_AFTER_S, guest.mark_unresponsive)
         try:
             if guest.monitor.closed.is_set():
-                await guest.switch_monitor(await Monitor.connect(f"VM {guest.vmid}", address, _NO_DEADLINE_S))
-            if not await guest.memory.read_if_due(guest.monitor, _NO_DEADLINE_S):
-                await guest.monitor.execute("query-status", deadline_s=_NO_DEADLINE_S)
+                await guest.switch_monitor(await Monitor.connect(f"VM {guest.vmid}", address, NO_DEADLINE_S))
+            if not await guest.memory.read_if_due(guest.monitor, NO_DEADLINE_S):
+                await guest.monitor.execute("query-status", deadline_s=NO_DEADLINE_S)
         except QmpError:
             if not await guest.process.wait(RECONNECT_DELAY_S):
                 guest.mark_unresponsive()

@@ -132,7 +132,8 @@ async def exported(
             export = {"type": "nbd", "id": _EXPORT + key, "node-name": node, "name": key}
             bitmap = {"bitmaps": [bitmaps[node]]} if node in bitmaps else {}
             await monitor.execute("block-export-add", {**export, **bitmap})
-        yield files.path(guest.vmid, nbd_server.SOCKET)
+        async with nbd_server.entrance(guest, files, "nbd-s") as path:
+            yield path
     finally:
         with contextlib.suppress(GuestError):
             await asyncio.shield(end_exports(monitor))

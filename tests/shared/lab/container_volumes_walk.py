@@ -214,11 +214,11 @@ async def points() -> None:
             await running.export(host, running.BACKUP, {"rootfs": "point"}, {})
             await asyncio.to_thread(sh, f"echo later >{ROOT}/note; sync")
             (copy := Path(f"/tmp/copy-{format}")).mkdir()
-            exports = {"rootfs": Export(host.address, "point")}
-            async with Views(Path("/tmp/views"), scratch).mounted(config, exports) as view:
+            views = Views(Path("/tmp/views"), scratch)
+            async with host.entrance() as at, views.mounted(config, {"rootfs": Export(at, "point")}) as view:
                 await inside.copy(view.tree, inside.Tree(inside.Volume(copy)), DaemonLog())
             assert (copy / "note").read_bytes() == DATA
-            await running.end(host, [running.BACKUP], host.address)
+            await running.end(host, [running.BACKUP], host.files)
             await asyncio.to_thread(write, "after", sync=True)
             check_files("after")
             await volumes.release(CT)

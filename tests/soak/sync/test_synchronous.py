@@ -14,6 +14,7 @@ import shutil
 import signal
 import subprocess
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -35,6 +36,7 @@ from kvorum.qemu import sync_nodes as nodes
 from kvorum.qemu.dirty_bitmaps import adding
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.host_resources import PlainHostResources
+from kvorum.qemu.nbd_entrance import _Handshake
 from kvorum.storage import Source
 from kvorum.vm.synchronous import graph
 from kvorum.vm.synchronous.graph import Graph, Phase, State
@@ -371,26 +373,36 @@ async def test_a_release_finishes_a_join_or_a_release_that_was_cut_after_any_com
     await pair.assert_equal()
 
 
-async def test_a_probe_that_connects_just_before_a_pause_does_not_hang_qemu(
-    pair: Pair, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize("has_joined", [False, True])
+async def test_a_probe_that_connects_just_before_a_pause_neither_hangs_nor_aborts_qemu(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch, has_joined: bool
 ) -> None:
+    """The entrance disconnects the probe while the virtio disk is about to change its I/O thread."""
     await pair.start()
-    server, connect, pauses = await pair.join(), asyncio.open_unix_connection, []
+    server, exchange, pauses = await pair.join(), _Handshake._exchange, []
 
-    async def slowly(*arguments: Any, **options: Any) -> Any:
-        streams = await connect(*arguments, **options)
-        server.process.signal(signal.SIGSTOP)  # the pause then waits for the guest's write
-        await asyncio.sleep(0.5)
-        pauses.append(asyncio.create_task(pair.guest.monitor.execute("stop")))
-        await asyncio.sleep(0.5)
-        asyncio.get_running_loop().call_later(0.5, server.process.signal, signal.SIGCONT)
-        return streams
+    async def pause_once() -> None:
+        if not pauses:
+            server.process.signal(signal.SIGSTOP)  # the pause then waits for the guest's write
+            await asyncio.sleep(0.5)
+            pauses.append(asyncio.create_task(pair.guest.monitor.execute("stop")))
+            await asyncio.sleep(0.5)
+            asyncio.get_running_loop().call_later(0.5, server.process.signal, signal.SIGCONT)
 
-    monkeypatch.setattr(asyncio, "open_unix_connection", slowly)
-    path = pair.node.manager.starter.files.path(100, nbd_server.SOCKET)
-    with contextlib.closing(Probe(path, nodes.Part.LINK + "virtio1")) as probe:
-        await probe.check()
-        await pauses[0]
+    async def slowly(handshake: _Handshake, message: bytes) -> Any:
+        if not has_joined:
+            await pause_once()
+        replies = await exchange(handshake, message)
+        await pause_once()
+        return replies
+
+    monkeypatch.setattr(_Handshake, "_exchange", slowly)
+    files, export = pair.node.manager.starter.files, nodes.Part.LINK + "virtio1"
+    for _ in range(5):
+        with contextlib.closing(Probe(partial(nbd_server.connect, pair.guest, files, export))) as probe:
+            await probe.check()
+            await pauses.pop()
+        await pair.guest.monitor.execute("cont")
     await pair.graph.release(orderly=True)
 
 

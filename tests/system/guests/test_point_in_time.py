@@ -373,7 +373,7 @@ async def test_scratch_files_have_no_name_and_lie_where_asked_or_beside_the_disk
 async def test_a_reader_that_stops_reading_holds_up_nobody(point_guest: PointGuest) -> None:
     await point_guest.node.manager.start(100)
     async with point_guest.points.take(100, "backup", point_guest.log) as point:
-        with point.disks["scsi0"].open() as source:
+        with await asyncio.to_thread(point.disks["scsi0"].open) as source:
             source._connections[0]._socket.sendall(  # the largest request; its answer is never read
                 bytes.fromhex("25609513 0000 0000 0000000000000001 0000000000000000 00020000")
             )
@@ -421,7 +421,7 @@ async def test_readers_learn_at_once_that_qemu_was_killed(point_guest: PointGues
         async with point_guest.points.take(100, "backup", point_guest.log) as point:
             os.kill(guest.record.pid, signal.SIGKILL)
             assert await guest.process.wait(60)
-            with pytest.raises(NbdError, match=r"refused|No such file"):  # not a timeout
+            with pytest.raises(NbdError, match=r"No such file|has ended|reset by peer"):  # not a timeout
                 await asyncio.to_thread(point.disks["scsi0"].open)
             raise NbdError("the reader gives up", point.disks["scsi0"].socket)
 
@@ -561,7 +561,11 @@ async def test_scattered_writes_and_new_holes_do_not_show_in_the_point(
             )
             assert not (await monitor.execute("human-monitor-command", {"command-line": command})).strip()
         expected, copy = b"\1" * 4 * MIB + bytes(4 * MIB), bytearray(8 * MIB)
-        with point.disks["scsi0"].open() as source:
-            for at, data in source.read_ahead([extent for extent in source.extents() if extent.data]):
-                copy[at : at + len(data)] = data
-            assert (copy == expected, source.read(512, 8 * MIB - 512) == expected[512:]) == (True, True)
+
+        def read() -> bytes:
+            with point.disks["scsi0"].open() as source:
+                for at, data in source.read_ahead([extent for extent in source.extents() if extent.data]):
+                    copy[at : at + len(data)] = data
+                return source.read(512, 8 * MIB - 512)
+
+        assert (await asyncio.to_thread(read) == expected[512:], copy == expected) == (True, True)

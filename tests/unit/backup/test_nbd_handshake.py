@@ -2,18 +2,17 @@
 
 import socket
 from concurrent.futures import ThreadPoolExecutor
-from functools import partial
 
 import pytest
 
-from kvorum.blocks.nbd_handshake import ALLOCATION, Refused, offer_exports, open_export, receive_exactly
+from kvorum.blocks.nbd_handshake import ALLOCATION, Refused, offer_exports, open_export
 
 
 def shake(export: str, context: str) -> tuple[object, ...]:
     client, server = socket.socketpair()
     with server, ThreadPoolExecutor(1) as pool, client:
         offered = pool.submit(offer_exports, server, {"disk": 1 << 40}, 3)
-        return *open_export(client, partial(receive_exactly, client), export, context), *offered.result()
+        return *open_export(client, export, context), *offered.result()
 
 
 @pytest.mark.parametrize("context", ["", ALLOCATION])

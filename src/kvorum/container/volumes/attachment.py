@@ -155,10 +155,15 @@ class Attachment:
 
     async def _connect_served(self, entry: Entry, opened: OpenVolume) -> str:
         server = await self._serve(entry, opened)
-        address = await self._relayed() if self.record.purpose is Purpose.RUN else server.address
-        if entry.way is Way.FUSE:
-            return await self._loop(await self._start_helper(entry.key, address), direct_io=True, lock=False)
-        return await _to_its_end(partial(kernel_nbd.connect, self._backend(entry), address, entry.key))
+        async with server.entrance() as address:
+            # nbdfuse can't take a connection over, so without the relay it would depend on this daemon.
+            if self.record.purpose is Purpose.RUN or entry.way is Way.FUSE:
+                address = await self._relayed()
+            if entry.way is Way.NBD:
+                connect = partial(kernel_nbd.connect, self._backend(entry), address, entry.key)
+                return await _to_its_end(connect)
+            file = await self._start_helper(entry.key, address)
+        return await self._loop(file, direct_io=True, lock=False)
 
     async def _relayed(self) -> Path:
         """Returns the relay's socket, and starts the relay unless it runs."""
@@ -331,8 +336,9 @@ class Attachment:
         await self._reconnect(kernel_nbd.await_reconnect, entry, server)
 
     async def _reconnect(self, how: _Connect, entry: Entry, server: Server) -> None:
-        address = await self._relayed() if self.record.relay[0] else server.address
-        await in_own_thread(partial(how, self._backend(entry), address, entry.key))
+        async with server.entrance() as entrance:
+            address = await self._relayed() if self.record.relay[0] else entrance
+            await in_own_thread(partial(how, self._backend(entry), address, entry.key))
 
     # Releasing
 

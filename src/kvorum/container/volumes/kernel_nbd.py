@@ -11,10 +11,9 @@ import os
 import socket
 import struct
 import time
-from functools import partial
 from pathlib import Path
 
-from kvorum.blocks.nbd_handshake import open_export, receive_exactly
+from kvorum.blocks.nbd_handshake import open_export
 from kvorum.container.volumes import devices
 from kvorum.core import netlink
 from kvorum.core.netlink import NESTED, attribute
@@ -93,7 +92,7 @@ def _open_export(address: Path, export: str) -> tuple[socket.socket, int, int]:
     try:
         connection.settimeout(_DEADLINE_S)
         connection.connect(str(address))
-        size_bytes, flags = open_export(connection, partial(receive_exactly, connection), export)
+        size_bytes, flags = open_export(connection, export)
         connection.settimeout(None)
     except BaseException:
         connection.close()

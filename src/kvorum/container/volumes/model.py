@@ -105,7 +105,7 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     server: tuple[int, int] = (0, 0)
     """The pid and the start time of QEMU."""
     relay: tuple[int, int] = (0, 0)
-    """The same for the relay. Only a running container has one."""
+    """The same for the relay. Only a running container and nbdfuse have one."""
     lost: str = ""
     """Why the served volumes no longer work."""
 

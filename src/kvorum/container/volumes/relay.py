@@ -6,8 +6,8 @@ import signal
 from pathlib import Path
 
 from kvorum.container.volumes import relay_main
+from kvorum.container.volumes.server import ENTRANCE
 from kvorum.core import programs
-from kvorum.qemu import nbd_server
 from kvorum.qemu.process import Process
 from kvorum.qemu.runtime import RunFiles
 
@@ -39,7 +39,7 @@ class Relay:
         for path in files.directory.glob(f"{vmid}.{relay_main.FULL}*"):
             path.unlink()
         with files.listen(vmid, [_SOCKET])[_SOCKET] as listener:
-            places = (listener.fileno(), files.path(vmid, nbd_server.SOCKET), files.directory / str(vmid))
+            places = (listener.fileno(), files.path(vmid, ENTRANCE), files.directory / str(vmid))
             command = programs.script(relay_main.__file__, *map(str, places))
             self.process = Process.start_below_kernel(command, [listener.fileno()], self._log, None)
         return self.process

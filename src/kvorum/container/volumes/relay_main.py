@@ -35,8 +35,7 @@ class _Side:
 
     def __init__(self, connection: socket.socket) -> None:
         self.socket = connection
-        with contextlib.suppress(OSError):
-            connection.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _BUFFER_BYTES)
+        self._enlarge_buffer()
         self._sending = threading.Lock()
 
     def receive(self, count: int) -> bytes:
@@ -46,6 +45,21 @@ class _Side:
                 raise ConnectionResetError
             data += more
         return data
+
+    def receive_option_reply(self) -> bytes:
+        """The last reply brings a connection to QEMU itself, which outlives pvedaemon (``nbd_entrance``)."""
+        head, descriptors, _, _ = socket.recv_fds(self.socket, _OPTION_REPLY.size, 1)
+        head += self.receive(_OPTION_REPLY.size - len(head))
+        for descriptor in descriptors:
+            os.dup2(descriptor, self.socket.fileno())
+            os.close(descriptor)
+            self.socket.setblocking(True)
+            self._enlarge_buffer()
+        return head
+
+    def _enlarge_buffer(self) -> None:
+        with contextlib.suppress(OSError):
+            self.socket.setsockopt(socket.SOL_SOCKET, _SO_SNDBUFFORCE, _BUFFER_BYTES)
 
     def send(self, head: bytes, data: bytes = b"") -> None:
         with self._sending:
@@ -107,7 +121,7 @@ class _Connection:
             self._export = data[4 : 4 + int.from_bytes(data[:4])].decode()
             server.send(head, data)
             while kind != _ACK and not kind & _ERROR:
-                _, _, kind, length = _OPTION_REPLY.unpack(head := server.receive(_OPTION_REPLY.size))
+                _, _, kind, length = _OPTION_REPLY.unpack(head := server.receive_option_reply())
                 client.send(head, server.receive(length))
 
     def _pass_request(self) -> None:

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import signal
-from collections.abc import Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping
 from pathlib import Path
 
 from kvorum.blocks.block_set import BlockSet
@@ -27,6 +27,8 @@ from kvorum.qemu.runtime import RunFiles
 
 PROCESS_NAME = "ct-volumes"
 """The name in /proc/PID/comm. A guest's process that is called ``qemu-system`` would count as a VM."""
+ENTRANCE = "nbd-v"
+"""The name of the socket at which the devices and the relay connect."""
 _READY_DEADLINE_S = 30.0
 _GROW_DEADLINE_S = 120.0
 Served = Callable[[], Mapping[str, str]]
@@ -60,10 +62,11 @@ class Server:
         self.version = ""
         self._served = served
         self._connecting = asyncio.Lock()
+        self._entering = asyncio.Lock()
         self.vmid = vmid
         self.process = process
         self.monitor: Monitor = NoMonitor(f"CT {vmid}")
-        self._files = files
+        self.files = files
 
     @classmethod
     def spawn(
@@ -82,16 +85,17 @@ class Server:
                 vmid, Process.start_below_kernel(arguments, [control.fileno()], log, identity), files, served
             )
 
-    @property
-    def address(self) -> Path:
-        """The socket of the NBD server. Each export is named after its volume's key."""
-        return self._files.path(self.vmid, nbd_server.SOCKET)
+    @contextlib.asynccontextmanager
+    async def entrance(self) -> AsyncIterator[Path]:
+        """Yields the socket for connecting a device. Each export is named after its volume's key."""
+        async with self._entering, nbd_server.entrance(self, self.files, ENTRANCE) as address:
+            yield address
 
     async def connect(self) -> None:
         """Connect to QEMU's monitor, unless the connection exists."""
         async with self._connecting:
             if isinstance(self.monitor, NoMonitor) or self.monitor.closed.is_set():
-                address = str(self._files.path(self.vmid, "qmp"))
+                address = str(self.files.path(self.vmid, "qmp"))
                 self.monitor = await Monitor.connect(f"CT {self.vmid}", address, _READY_DEADLINE_S)
                 version = (await self.monitor.execute("query-version"))["qemu"]
                 self.version = "{major}.{minor}.{micro}".format_map(version)
@@ -132,7 +136,7 @@ class Server:
         except QmpLost as error:
             await self.process.wait(3.0)
             raise StartFailed(f"QEMU did not start: {self.process.last_output() or error}") from error
-        await nbd_server.listen(self.monitor, self.vmid, self._files)
+        await nbd_server.listen(self.monitor, self.vmid, self.files)
 
     async def add(self, key: str, disk: Disk, drive: Drive) -> None:
         """Open a volume, with its lock on a file server, and export it."""

@@ -44,7 +44,7 @@ from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import nbd_server
 from kvorum.qemu.disk_host import DiskHost
 from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.nbd_server import SOCKET
+from kvorum.qemu.runtime import RunFiles
 from kvorum.qemu.tracking import at_rest
 from kvorum.qemu.tracking.record import REPLICATION, Changes, Reading
 from kvorum.storage import Source, Storages, space
@@ -58,6 +58,7 @@ _USER = "a backup or a replication"
 _RESTART = "a backup restarts it"
 _STOPPED_SOCKETS = {running.REPLICATION: "nbd0", running.BACKUP: "nbd1"}
 """For a stopped guest, each reader has a socket of its own."""
+_ENTRANCES = {running.REPLICATION: "nbd-r", running.BACKUP: "nbd-b"}
 QEMU_EXIT_WAIT_S = 0.5
 DiskFilter = Callable[[str, Disk], bool]
 END_TRIES = 3
@@ -180,6 +181,12 @@ class _ActivePoint:
     def scratch_descriptors(self) -> dict[int, Path]:
         """Returns the folder of each open scratch file, by its descriptor."""
         return {file.fileno(): folder for file, folder in self.scratch.items() if not file.closed}
+
+    async def open_entrance(self, host: DiskHost, files: RunFiles) -> Path:
+        """Returns the socket at which readers reach the exports of ``host``, until the point ends."""
+        return await self.cleanup.enter_async_context(
+            nbd_server.entrance(host, files, _ENTRANCES[self.layer])
+        )
 
     async def close(self, reason: str = "") -> None:
         """End the ``PointInTime`` and release its resources. It is safe to call this more than once.
@@ -493,7 +500,7 @@ class PointsInTime(Participant):
         """Clear away what earlier points have left. Returns the bitmap of each disk that has the base's."""
         other = self._active.get((host.vmid, active.layer.other))
         if other is not None and other.point.ended.is_set():  # its clean-up may still wait for its turn
-            await running.end(host, [other.layer], self._manager.starter.files.path(host.vmid, SOCKET))
+            await running.end(host, [other.layer], self._manager.starter.files)
         if not (reading := active.reading).reader:
             return {}
         await self._track(active, host, keys)
@@ -534,9 +541,10 @@ class PointsInTime(Participant):
         if host is not None and (server := attachment.server) is not None and served:
             suffix = ".1" if active.layer == running.REPLICATION else ".2"  # the kernel's exports have none
             await running.export(host, active.layer, {key: key + suffix for key in served}, bitmaps)
+            path = await active.open_entrance(server, server.files)
             for key in served:
                 point.disks[key] = PointDisk(
-                    key, server.address, bitmaps.get(key, ""), running.mixes_blocks(host), suffix,
+                    key, path, bitmaps.get(key, ""), running.mixes_blocks(host), suffix,
                     disks[key].volume,
                 )  # fmt: skip
         if direct:
@@ -578,7 +586,8 @@ class PointsInTime(Participant):
             await start(guest, self._manager.starter.files)
         suffix = ".2" if exported and not exported[0].suffix else ""
         await running.export(guest, active.layer, {key: key + suffix for key in disks}, base_bitmaps)
-        path, by_blocks = self._manager.starter.files.path(point.vmid, SOCKET), running.mixes_blocks(guest)
+        path = await active.open_entrance(guest, self._manager.starter.files)
+        by_blocks = running.mixes_blocks(guest)
         for key, disk in disks.items():  # after an edit by hand, QEMU may have another volume
             volume = disk.volume if guest.drives.get(key) == disk.file else None
             point.disks[key] = PointDisk(key, path, base_bitmaps.get(key, ""), by_blocks, suffix, volume)
@@ -620,14 +629,14 @@ class PointsInTime(Participant):
 
         If the removal fails, it is tried again before the next operation on the guest's disks.
         """
-        vmid, path = guest.vmid, self._manager.starter.files.path(guest.vmid, SOCKET)
+        vmid, files = guest.vmid, self._manager.starter.files
         async with self._changing[vmid]:
             self._with_stale_nodes.add(vmid)
             unused = {running.REPLICATION, running.BACKUP} - self._open_layers(vmid)
             for tries_left in reversed(range(END_TRIES)):
                 try:
                     with contextlib.suppress(QmpLost):  # QEMU has ended
-                        await running.end(guest, sorted(unused), path)
+                        await running.end(guest, sorted(unused), files)
                     self._with_stale_nodes.discard(vmid)
                     break
                 except KvorumError as error:
@@ -638,7 +647,7 @@ class PointsInTime(Participant):
                             error,
                         )
             if not (self._open_layers(vmid) or guest.keeps_server):
-                path.unlink(missing_ok=True)
+                nbd_server.remove_socket(guest, files)
 
     async def prepare(self, operation: Operation) -> None:
         """Retry the removal of an earlier point's block nodes, before an operation uses the guest's disks."""

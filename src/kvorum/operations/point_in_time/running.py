@@ -20,7 +20,6 @@ exports all begin with ``point-``, so that a restarted pvedaemon can find and re
 from __future__ import annotations
 
 import asyncio
-import contextlib
 import os
 import shutil
 import tempfile
@@ -30,7 +29,7 @@ from pathlib import Path
 from typing import IO, Any, NamedTuple
 
 from kvorum.core import durable
-from kvorum.core.guest_errors import GuestError, QmpRefused
+from kvorum.core.guest_errors import GuestError
 from kvorum.operations.point_in_time.scratch import Files
 from kvorum.operations.snapshots.quiesce import Quiesce
 from kvorum.qemu import block_nodes, nbd_server
@@ -40,6 +39,7 @@ from kvorum.qemu.disks import fd_set
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.process import is_older_than
 from kvorum.qemu.qmp import Monitor
+from kvorum.qemu.runtime import RunFiles
 from kvorum.vm.machine.iothreads import thread_of
 
 COPY_DEADLINE_S = 25
@@ -49,8 +49,6 @@ If copying takes longer, the write goes ahead, and the point-in-time view of the
 time covers the whole request, including the read from the guest's disk. It is shorter than the 30 s after
 which Linux aborts a request to a SCSI or SATA disk.
 """
-_UNCONNECTED = b"01"
-"""The state of a listening socket in /proc/net/unix (proc_net(5))."""
 _FIRST_FD_SET = 20_000
 
 
@@ -221,37 +219,26 @@ def _copy_timeout_s(guest: DiskHost) -> int:
     return 0 if overflows else COPY_DEADLINE_S
 
 
-async def end(guest: DiskHost, layers: Collection[Layer], server: Path) -> None:
+async def end(guest: DiskHost, layers: Collection[Layer], files: RunFiles) -> None:
     """Remove the block nodes and NBD exports that ``begin`` and ``export`` have added for these layers.
 
     This also works if the daemon has restarted since then, and it is safe to call more than once. Any dirty
-    bitmaps that ``begin`` has added are kept. ``server`` is the path of the NBD socket. Raises
-    ``GuestError``.
+    bitmaps that ``begin`` has added are kept. Raises ``GuestError``.
     """
     nodes = await block_nodes.query_nodes(guest.monitor)
     for layer in layers:
         if any(name.startswith(layer) for name in nodes):
-            await _end_exports(guest, layer, nodes, server)
+            await _end_exports(guest, layer, nodes, files)
             await _remove_nodes(guest, layer, nodes)
             nodes = {name: node for name, node in nodes.items() if not name.startswith(layer)}
 
 
-async def _end_exports(guest: DiskHost, layer: Layer, nodes: Collection[str], server: Path) -> None:
-    monitor, exports = guest.monitor, [name for name in nodes if name.startswith(layer.view)]
+async def _end_exports(guest: DiskHost, layer: Layer, nodes: Collection[str], files: RunFiles) -> None:
+    exports = [name for name in nodes if name.startswith(layer.view)]
     if guest.keeps_server or _keys_of(nodes, layer.other.view):  # somebody else needs the server
-        await nbd_server.end_exports(monitor, exports)
-        return
-    if is_older_than(guest.version, 10):
-        # QEMU 7.2 and its guest hang forever if ``nbd-server-stop`` finds a client that is still in its
-        # handshake. QEMU 10 doesn't have this bug. So refuse new clients, and wait until all are gone.
-        await durable.in_thread(server.unlink, missing_ok=True)
-        await nbd_server.delete_exports(monitor, exports)
-        await nbd_server.until_disconnected(
-            lambda: asyncio.to_thread(lambda: not _has_clients(server)),
-            f"a reader is still connected to '{server}'",
-        )
-    with contextlib.suppress(QmpRefused):
-        await monitor.execute("nbd-server-stop")  # this ends the exports, and waits for them
+        await nbd_server.end_exports(guest.monitor, exports)
+    else:
+        await nbd_server.stop(guest, files, exports)
 
 
 async def _remove_nodes(guest: DiskHost, layer: Layer, nodes: Collection[str]) -> None:
@@ -277,12 +264,6 @@ def _link(layer: Layer, key: str, below: str) -> dict[str, object]:
 
 def _keys_of(nodes: Collection[str], prefix: str) -> set[str]:
     return {name.removeprefix(prefix) for name in nodes if name.startswith(prefix)}
-
-
-def _has_clients(server: Path) -> bool:
-    """Returns whether a Unix socket has connections, accepted or still waiting. This call blocks."""
-    rows = (line.split(None, 7) for line in Path("/proc/net/unix").read_bytes().splitlines())
-    return any(row[7:] == [os.fsencode(server)] and row[5] != _UNCONNECTED for row in rows)
 
 
 async def dirty_bitmaps(monitor: Monitor, keys: Sequence[str]) -> dict[str, dict[str, int]]:

@@ -14,6 +14,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum, auto
+from functools import partial
 from typing import Any
 
 import msgspec
@@ -317,8 +318,8 @@ class Graph:
 
     async def _probe(self, key: str) -> str:
         """Wait until the connection of one disk fails or hangs."""
-        path = self._starter.files.path(self._guest.vmid, nbd_server.SOCKET)
-        with contextlib.closing(Probe(path, Part.LINK + key)) as probe:
+        connect = partial(nbd_server.connect, self._guest, self._starter.files, Part.LINK + key)
+        with contextlib.closing(Probe(connect)) as probe:
             was_inactive = False
 
             async def failure() -> str:

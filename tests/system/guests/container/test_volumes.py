@@ -487,7 +487,9 @@ async def test_a_new_relay_waits_until_qemu_has_no_request_of_the_old_one(node: 
     await node.volumes.attach(await node.create("raw"), print)
     await node.volumes._stop_keeper(CT)
     attached = node.volumes.attachments()[CT]
-    with kernel_nbd._open_export(attached.server.address, "rootfs")[0] as old:
+    async with attached.server.entrance() as address:
+        old, _, _ = await asyncio.to_thread(kernel_nbd._open_export, address, "rootfs")
+    with old:
         await attached.relay.end(5.0)
         await attached.mend_connections()
         assert old.recv(1, socket.MSG_DONTWAIT) == b""
