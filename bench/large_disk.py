@@ -5,8 +5,12 @@ processor time for a write, without the guest's emulated processor. ``others_us`
 storage daemons. Each baseline is the same guest without a job, and the two guests take turns.
 
 - ``scattered``: writes of 4 KiB all over 30 GiB, 32 at once, right after a run and during one. The run has
-  a rate limit, so that nearly each write must save the old data first. ``system_flushes`` and ``system_kib``
-  are those of the node's system disk, for all writes of the worst round.
+  a rate limit. The writes go to the blocks that it must send, so that nearly each must save the old data
+  first, and then to others. ``written_kib`` is what QEMU writes to the disk and to the scratch file.
+  ``system_flushes`` and ``system_kib`` are those of the node's system disk. Counts are of the worst round.
+- ``replica``: what the target's device writes for a run of 256 scattered blocks, with the removal of the
+  expired restore point. The blocks lie all over ``--spread-gib``.
+- ``migration``: a stopped VM with 32 MiB and two snapshots on 1,000 GiB. The baseline has a disk of 1 GiB.
 - ``trim``: the run after the guest has trimmed all its free space.
 - ``ceiling``: writes in sync. ``ceiling_per_s`` is how many writes would fill the busiest thread.
 - ``crash``: the way back to an up-to-date replica after each event. Before it, the guest changes 64 MiB in
@@ -44,6 +48,7 @@ from three_nodes import ThreeNodes, running_cluster, until
 from typical_guest import GIB, SECTOR, Layout, Load, TypicalGuest, qemu_img
 
 from kvorum.blocks import nbd
+from kvorum.blocks.block_set import BLOCK_BYTES
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records.freshness_reader import FreshnessReader
 
@@ -99,9 +104,10 @@ async def cost(guest: TypicalGuest, load: Load) -> Figures:
     qemu, system_disk = guest.manager.require_qemu(guest.vmid), guest.cluster["n1"].paths.state
     (processor,) = await qemu.monitor.execute("query-cpus-fast")
     qemus = {each.process.pid for each in guest.manager.all_qemus()}
+    io_counters = psutil.Process(qemu.process.pid).io_counters
     settle(system_disk)
     disk, times = counts(system_disk), thread_times()
-    began = time.thread_time_ns()
+    began, written = time.thread_time_ns(), io_counters().write_bytes
     await guest.work(load)
     own_ns = time.thread_time_ns() - began
     disk, times = counts(system_disk) - disk, thread_times() - times
@@ -112,6 +118,7 @@ async def cost(guest: TypicalGuest, load: Load) -> Figures:
         "qemu_us": sum(us for pid, us in each_us if pid == qemu.process.pid),
         "others_us": sum(us for pid, us in each_us if pid not in qemus),
         "ceiling_per_s": 1e6 // max(us for pid, us in each_us if pid != os.getpid()),
+        "written_kib": (io_counters().write_bytes - written) >> 10,
         "system_flushes": disk["flushes"],
         "system_kib": disk["written"] >> 10,
     }
@@ -121,7 +128,10 @@ def show_costs(case: str, rounds: list[Figures], baseline_rounds: list[Figures])
     """Print the median times and the highest counts."""
 
     def summary(rows: list[Figures]) -> Figures:
-        return {key: (max if "system" in key else median)([row[key] for row in rows]) for key in rows[0]}
+        return {
+            key: (max if key.endswith(("_kib", "_flushes")) else median)([row[key] for row in rows])
+            for key in rows[0]
+        }
 
     ours, baseline = summary(rounds), summary(baseline_rounds)
     total = ratio(*(each["qemu_us"] + each["others_us"] for each in (ours, baseline)))
@@ -161,14 +171,75 @@ async def scattered(cluster: ThreeNodes, options: argparse.Namespace) -> None:
         rounds["baseline"].append(await cost(plain, load))
     changed_mib, seconds = options.places / 16, 20
     await cluster.call("PUT", f"/cluster/replication/{JOB}", {"rate": changed_mib / seconds})
-    for _ in range(min(3, options.rounds)):
+
+    async def during_a_run() -> Figures:
         earlier, running = runner.progress(JOB), asyncio.create_task(run(cluster))
-        await until(lambda earlier=earlier: (now := runner.progress(JOB)) is not earlier and now.sent)
-        rounds["during_a_run"].append(await cost(guest, load))
+        await until(lambda: (now := runner.progress(JOB)) is not earlier and now.sent)
+        figures = await cost(guest, load)
         assert not running.done(), "the run has ended before the writes"
         await running
-    for case in ("between_runs", "during_a_run"):
+        return figures
+
+    for _ in range(min(3, options.rounds)):
+        rounds["during_a_run"].append(await during_a_run())
+        await run(cluster)
+        await write(guest, layout.span + MIB, int(changed_mib * MIB))
+        rounds["outside_a_run"].append(await during_a_run())
+    for case in ("between_runs", "during_a_run", "outside_a_run"):
         show_costs(case, rounds[case], rounds["baseline"])
+
+
+async def write(guest: TypicalGuest, offset: int, length: int) -> None:
+    """Write to a guest's disk, past the guest."""
+    line = {"command-line": f'qemu-io -d scsi0 "write -q -P 1 {offset} {length}"'}
+    monitor = guest.manager.require_qemu(guest.vmid).monitor
+    assert not await monitor.execute("human-monitor-command", line, deadline_s=three_nodes.DEADLINE_S)
+
+
+async def replica(cluster: ThreeNodes, options: argparse.Namespace) -> None:
+    """Print what scattered blocks cost the target's device, in the worst round."""
+    guest = await started(cluster, 100, Layout(options.spread_gib * GIB), kib=1024)
+    device = cluster["n2"].paths.state / "vz"
+    await cluster.replicate(100, "n2")
+    rounds, sent = [], guest.layout.places * BLOCK_BYTES
+    for _ in range(options.rounds):
+        await guest.work(writes(guest.layout.places))
+        settle(device)
+        before = counts(device)
+        await run(cluster)
+        settle(device)
+        rounds.append(counts(device) - before)
+        assert cluster["n1"].service(Runner).progress(JOB).sent == sent
+    written, flushes = (max(each[key] for each in rounds) for key in ("written", "flushes"))
+    show(
+        "large_disk",
+        case="replica",
+        written_mib=round(written / MIB, 1),
+        flushes=flushes,
+        ratio=ratio(written, sent),
+    )
+
+
+async def migration(cluster: ThreeNodes, options: argparse.Namespace) -> None:
+    """Print the cost of migrating a nearly empty disk with snapshots."""
+    sizes, times = {100: 1, 101: 1000}, defaultdict[int, list[float]](list)
+    for vmid, size_gib in sizes.items():
+        guest = TypicalGuest(cluster, vmid, Layout(size_gib * GIB), writes(0))
+        await guest.create(options="format=qcow2")
+        for number, mib in enumerate((30, 1, 1), 1):
+            await qemu_img(
+                "bench", "-w", f"--pattern={number}", f"-o{32 * number}M", "-s1M", f"-c{mib}", guest.image
+            )
+            if number < 3:
+                await cluster.run("POST", f"/nodes/n1/qemu/{vmid}/snapshot", {"snapname": f"s{number}"})
+    for _ in range(options.rounds):
+        for vmid in sizes:
+            node, before = cluster.node_of(vmid), used_s()
+            target = {"target": "n2" if node == "n1" else "n1"}
+            await cluster.run("POST", f"/nodes/{node}/qemu/{vmid}/migrate", target)
+            times[vmid].append(used_s() - before)
+    small, large = (median(times[vmid]) for vmid in sizes)
+    show("large_disk", case="migration", cpu_s=large, baseline_cpu_s=small, ratio=ratio(large, small))
 
 
 async def trim(cluster: ThreeNodes, options: argparse.Namespace) -> None:
@@ -260,7 +331,7 @@ async def waking(cluster: ThreeNodes, options: argparse.Namespace) -> None:
     await guest.assert_equal_replica()
 
 
-PARTS = {part.__name__: part for part in (scattered, trim, ceiling, crash, waking)}
+PARTS = {part.__name__: part for part in (scattered, replica, migration, trim, ceiling, crash, waking)}
 
 
 async def measure(name: str, options: argparse.Namespace) -> None:
@@ -284,6 +355,7 @@ if __name__ == "__main__":
     parser.add_argument("--size-gib", type=int, default=500, help="the disk's size, over 30")
     parser.add_argument("--data-mib", type=int, default=2048, help="the data on the disk before a crash")
     parser.add_argument("--places", type=int, default=4096, help="the scattered writes, a power of two")
+    parser.add_argument("--spread-gib", type=int, default=8, help="the disk's size for the part replica")
     parser.add_argument("--rounds", type=int, default=9)
     arguments = parser.parse_args()
     for part in [arguments.only] if arguments.only else PARTS:

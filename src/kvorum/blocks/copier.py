@@ -13,7 +13,7 @@ import contextlib
 import threading
 import time
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterator, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -35,6 +35,7 @@ _HOLE_BYTES = 128 << 10
 """A shorter hole is treated as data, because asking for it costs as much as reading it."""
 _ZEROING_BYTES = FLUSH_BYTES // WRITES
 """The most that one request zeroes. A storage without holes must write all of it."""
+_SECTOR_BYTES = 512
 _ZEROES = bytes(PIECE_BYTES)
 _ANSWER_S = 1.0
 """Writes get smaller if their answers take longer. So even a slow link shows progress within the deadline."""
@@ -64,6 +65,8 @@ class Progress:
     done_bytes: int = 0
     sent_bytes: int = 0
     """Zeroes don't count."""
+    has_trimmed: bool = False
+    """Whether a trim was sent. Unlike a write, it would do harm if it arrived during a new attempt."""
     stop: threading.Event = field(default_factory=threading.Event)
 
 
@@ -127,6 +130,16 @@ def _pieces(disk: NbdClient, whole: Extent, piece_bytes: int) -> Iterator[Extent
     yield from data_until(end)
 
 
+def _trim(target: NbdClient, ranges: Iterable[Extent], progress: Progress) -> None:
+    """Trim the ranges that have data, and wait for the answers, because no trim may overtake a write."""
+    target.read(0, _SECTOR_BYTES)  # a connection that is broken already fails before the first trim
+    progress.has_trimmed = True
+    for each in ranges:
+        if each.data and not progress.stop.is_set():
+            target.trim_behind(each.offset, each.length)
+    target.finish()
+
+
 def copy_ranges(
     source: Export,
     target: Export,
@@ -136,6 +149,7 @@ def copy_ranges(
     *,
     is_empty: bool = False,
     flush: bool = True,
+    trim_first: bool = False,
 ) -> None:
     """Copy sorted ranges of a disk, without reading their holes. Blocks, and raises ``NbdError``.
 
@@ -143,12 +157,18 @@ def copy_ranges(
 
     ``pace`` waits until a number of bytes may be sent. A target that ``is_empty`` gets no zeroes, which would
     fill an LVM thin pool. Without ``flush``, the last writes have arrived, but are not durable.
+
+    ``trim_first`` is for a qcow2 image that shares its clusters with a snapshot. Each write then frees one
+    cluster and allocates another, and QEMU flushes whenever it changes between the two. After the trims, it
+    only allocates. An interrupted copy leaves its ranges beyond ``flushed`` with undefined content.
     """
     with source.open() as disk, target.open() as destination:
         writer = Writer(destination, progress)
         holes = {each for each in ranges if not each.data}
         found = [piece for each in ranges if each.data for piece in _pieces(disk, each, PIECE_BYTES)]
         pieces = sorted([*holes, *found])
+        if trim_first:
+            _trim(destination, found, progress)
         reads = disk.read_ahead([piece for piece in pieces if piece.data])
         for piece in pieces:
             if progress.stop.is_set():

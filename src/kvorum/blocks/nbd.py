@@ -202,6 +202,11 @@ class NbdClient:
         for position in range(offset, offset + length, max_length):
             self._connections[0].request(_WRITE_ZEROES, position, min(max_length, offset + length - position))
 
+    def trim_behind(self, offset: int, length: int) -> None:
+        """Like ``write_behind``, but let the server free a range. Its content is then undefined."""
+        for part in self._whole_blocks(offset, length):
+            self._send_async(_TRIM, *part)
+
     def forget(self, offset: int, length: int) -> None:
         """Tell QEMU that a range of the export will not be read again, by sending a trim request.
 
@@ -211,11 +216,14 @@ class NbdClient:
         Does nothing if the export does not support trim. Partial blocks at either end are not trimmed,
         because QEMU 7.2 crashes on a range that is not aligned to the blocks of its copy-before-write filter.
         """
-        if not self._connections[0].can_trim:
-            return
+        for part in self._whole_blocks(offset, length):
+            self._connections[0].request(_TRIM, *part)
+
+    def _whole_blocks(self, offset: int, length: int) -> Iterator[tuple[int, int]]:
+        """Yields the offset and length of each trim request for a range, if the export takes any."""
         start, end = -(-offset // BLOCK_BYTES) * BLOCK_BYTES, (offset + length) // BLOCK_BYTES * BLOCK_BYTES
-        for position in range(start, end, _MAX_TRIM_BYTES):
-            self._connections[0].request(_TRIM, position, min(_MAX_TRIM_BYTES, end - position))
+        for position in range(start, end, _MAX_TRIM_BYTES) if self._connections[0].can_trim else ():
+            yield position, min(_MAX_TRIM_BYTES, end - position)
 
     def finish(self) -> None:
         """Wait until the server has answered all writes. The data is not durable before ``flush``."""
@@ -265,6 +273,7 @@ class NbdClient:
             self._connections.append(_Connection(self._path, self.export, self._context))
         connection = self._connections[self._next_writer]
         self._next_writer = (self._next_writer + 1) % self._max_writes
+        connection.is_writer = True
         connection.send(command, offset, length, data)
         connection.has_pending_write = True
 
@@ -287,6 +296,7 @@ class _Connection:
         self._cookie = 0
         self._server = _SERVERS.setdefault(str(path), _Server())
         self._request = (0, 0, 0)
+        self.is_writer = False
         self.has_pending_write = False
         """Whether a write was sent without waiting, and its answer has not been read yet."""
         self._socket = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
@@ -350,7 +360,9 @@ class _Connection:
             raise self._error_for(error) from error
 
     def _error_for(self, error: OSError) -> NbdError:
-        verb = "written" if self._request[0] in (_WRITE, _WRITE_ZEROES, _FLUSH) else "read"
+        command = self._request[0]
+        writes = command in (_WRITE, _WRITE_ZEROES, _FLUSH) or (command == _TRIM and self.is_writer)
+        verb = "written" if writes else "read"
         message = f"disk '{self.export}' can no longer be {verb}: {_reason(error)}"
         return NbdError(message, self._path, error.errno or 0)
 

@@ -81,3 +81,29 @@ async def test_small_holes_get_no_data_of_an_earlier_piece(copy, tmp_path, seed)
     holes = [f"discard {4 * rng.randrange(3900)}k {rng.choice([4, 8, 64, 64, 300])}k" for _ in range(25)]
     source = image(tmp_path / "a.raw", size, f"write -P 1 0 {size}", *holes)
     await copy(source, image(tmp_path / "b.qcow2", size, f"write -P 2 0 {size}"), size)
+
+
+@pytest.mark.parametrize("cluster", ["4k", "64k", "2M"])
+async def test_trimming_first_changes_nothing_beside_the_ranges_or_in_the_snapshot(tmp_path, cluster):
+    rng, size = random.Random(1), 16 * MIB + 512
+    ends = [*sorted(rng.sample(range(0, size, 512), 39)), size]
+    ranges = [Extent(start, end - start, True) for start, end in zip(ends[::2], ends[1::2], strict=True)]
+    source = image(tmp_path / "a.raw", size, f"write -P 1 0 {size}", "discard 3M 2M", "write -P 0 9M 2M")
+    new, old, target = source.path.read_bytes(), b"\2" * size, tmp_path / "b.qcow2"
+    (raw := tmp_path / "b.raw").write_bytes(old)
+    subprocess.run(["qemu-img", "convert", "-Oqcow2", f"-ocluster_size={cluster}", raw, target], check=True)
+    subprocess.run(["qemu-img", "snapshot", "-c", "point", target], check=True)
+    nodes = {
+        "a": storage_daemon.node(source),
+        "b": storage_daemon.node(Source(target, "qcow2"), read_only=False),
+    }
+    async with contextlib.AsyncExitStack() as stack:
+        await serve_locally(stack, path := tmp_path / "nbd", nodes)
+        arguments = Export(path, "a"), Export(path, "b"), ranges, lambda _: None, Progress()
+        await asyncio.to_thread(copy_ranges, *arguments, trim_first=True)
+    expected = bytearray(old)
+    for offset, length, _ in ranges:
+        expected[offset : offset + length] = new[offset : offset + length]
+    for state, content in (([], expected), (["-l", "point"], old)):
+        subprocess.run(["qemu-img", "convert", *state, target, raw], check=True)
+        assert (raw.read_bytes() == content) is True  # pytest would print both disks

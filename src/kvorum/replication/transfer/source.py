@@ -59,7 +59,7 @@ from kvorum.replication.transfer.messages import Disk, Snapshots
 from kvorum.replication.transfer.places import LARGE_BYTES, Places
 from kvorum.replication.transfer.priority import Priority
 from kvorum.replication.transfer.progress import Progress, Remainder
-from kvorum.replication.transfer.ranges import copy
+from kvorum.replication.transfer.ranges import copy, release_rest
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.snapshot_source import SnapshotSender
@@ -314,7 +314,7 @@ class Sender:
         if in_sync.capture is not None:
             await in_sync.capture(point.id, ready.replica)
         rest = {key: size for key, size in sizes.items() if key in STATE_DISKS}
-        return await self._send(job, point, await self._plan(job, point, ready, base, rest, log), ())
+        return await self._send(job, point, await self._plan(job, point, ready, base, rest, log), ready)
 
     async def _transfer(
         self, job: Job, point: PointInTime, sizes: Mapping[str, int], begin: _Begin, base: str, log: TaskLog
@@ -340,7 +340,7 @@ class Sender:
             rest = {key: size for key, size in sizes.items() if key not in done}
             extents = await self._plan(job, point, history.ready, base, rest, log)
             await room.check(point.disks, extents)
-            return history.sent_bytes + await self._send(job, point, extents, history.ready.fresh)
+            return history.sent_bytes + await self._send(job, point, extents, history.ready)
 
         async def save(draft: Draft) -> None:
             await self.call(job, "draft", draft=msgspec.json.encode(draft).decode())
@@ -528,11 +528,15 @@ class Sender:
                         await rest(time.monotonic() - began)
 
     async def _send(
-        self, job: Job, point: PointInTime, extents: Mapping[str, Sequence[Extent]], fresh: Sequence[str]
+        self, job: Job, point: PointInTime, extents: Mapping[str, Sequence[Extent]], ready: Ready
     ) -> int:
-        """Send the ranges, and have the target write them to disk. Returns the number of bytes sent."""
+        """Send the ranges, and have the target write them to disk. Returns the number of bytes sent.
+
+        Afterwards, the rest of the point can't be read any more.
+        """
         if not any(extents.values()):
             return 0
+        await own_thread(partial(release_rest, point.disks, extents))
         endpoint = msgspec.convert(await self.call(job, "open"), Endpoint, strict=False)
         progress, limiter = self.progress[job.id], RateLimiter(job.rate_bytes_s)
         progress.to_send = sum(each.length for ranges in extents.values() for each in ranges if each.data)
@@ -540,7 +544,9 @@ class Sender:
 
         async def send() -> int:
             async with self._connections.connect(endpoint, job.id) as path:
-                return await copy(point.disks, path, extents, limiter, endpoint.synced, fresh, follow)
+                return await copy(
+                    point.disks, path, extents, limiter, endpoint.synced, ready.fresh, follow, _trimmed(ready)
+                )
 
         reused, started_at = self._connections.has(endpoint, job.id), time.monotonic()
         try:
@@ -548,6 +554,8 @@ class Sender:
         except GuestError:
             if not reused or time.monotonic() - started_at > STALE_CONNECTION_S:
                 raise  # don't retry, or the run would wait twice for a target that does not answer
+            if any(each.has_trimmed for each in progress.copies.values()):
+                raise  # only a new run makes the target drop this connection's requests
         return await send()  # the connection may have broken since the last run
 
     async def call(self, job: Job, method: str, **parameters: object) -> object:
@@ -572,6 +580,19 @@ def _mode(ready: Ready, disk: PointDisk, base: str) -> Send:
     newest = ready.replica.newest
     incremental = disk.incremental and newest is not None and newest.bitmap_id == base
     return send_mode(ready.replica, disk.key, fresh=disk.key in ready.fresh, incremental=incremental)
+
+
+def _trimmed(ready: Ready) -> set[str]:
+    """Returns the disks whose qcow2 volumes share their clusters with the newest restore point.
+
+    The EFI disk and the TPM are too small to gain, and are all that a run within a session sends.
+    """
+    kept = ready.replica.newest.disks if ready.replica.newest else {}
+    return {
+        key
+        for key, (volume, _) in ready.replica.volumes.items()
+        if volume.endswith(".qcow2") and kept.get(key) == volume and key not in STATE_DISKS
+    }
 
 
 def _drafted(draft: Draft | None, key: str, base: str) -> tuple[BlockSet, BlockSet] | None:

@@ -267,9 +267,9 @@ class Receiver:
         """Give each disk a volume on which the run can build."""
         job, disks = request.job, {disk.key: disk for disk in request.disks}
         await self.replicas.drop_draft(job, unless=request.base)
-        has_changed = await self.replicas.check(job)
-        if has_changed or not await self.replicas.is_ready(blank, disks, request.snapshots):
-            await self.stop_serving(job)
+        must_close = await self.replicas.check(job) or self.replicas.is_receiving(job)
+        if must_close or not await self.replicas.is_ready(blank, disks, request.snapshots):
+            await self.stop_serving(job)  # so no request of an interrupted run can arrive during this one
         self._opened.discard(job)
         self._runs[job] = request
         replica, fresh = await self.replicas.begin(blank, disks, request.snapshots)
