@@ -54,6 +54,7 @@ async def after_first_trims(action: Callable[[], Awaitable[object]]) -> AsyncIte
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(ranges, "MAX_THREADS", 1)
+        patch.setattr(source, "STALE_CONNECTION_S", 600)  # only the trims forbid a second connection
         patch.setattr(copier, "_trim", trimming)
         yield
     assert not actions, "the run has trimmed nothing"
