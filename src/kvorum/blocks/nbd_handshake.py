@@ -41,7 +41,7 @@ def go_option(export: str) -> bytes:
 def open_export(connection: socket.socket, export: str, context: str = "") -> tuple[int, int]:
     """Returns an export's size and flags. A ``context`` brings structured replies, which Linux can't read.
 
-    If the server hands over another connection (``qemu.nbd_entrance``), ``connection`` becomes that one. So
+    If the server hands over another connection (``qemu.nbd_server``), ``connection`` becomes that one. So
     set the socket's options afterwards. The caller must then leave no more unread than the socket's buffer.
     """
     receive = partial(receive_exactly, connection)

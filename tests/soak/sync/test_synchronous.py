@@ -36,7 +36,7 @@ from kvorum.qemu import sync_nodes as nodes
 from kvorum.qemu.dirty_bitmaps import adding
 from kvorum.qemu.guest import RunningGuest
 from kvorum.qemu.host_resources import PlainHostResources
-from kvorum.qemu.nbd_entrance import _Handshake
+from kvorum.qemu.nbd_server import _Handshake
 from kvorum.storage import Source
 from kvorum.vm.synchronous import graph
 from kvorum.vm.synchronous.graph import Graph, Phase, State

@@ -16,7 +16,7 @@ from kvorum.blocks import storage_daemon
 from kvorum.blocks.nbd import NbdClient, NbdError
 from kvorum.blocks.nbd_handshake import CLIENT_FLAGS, GREETING_BYTES, go_option
 from kvorum.container.volumes.server import Server
-from kvorum.qemu import nbd_entrance, nbd_server
+from kvorum.qemu import nbd_server
 from kvorum.qemu.runtime import RunFiles
 
 DEADLINE_S = 30
@@ -135,7 +135,7 @@ async def test_a_client_that_leaves_large_answers_unread_holds_up_no_drain(qemu:
 async def test_a_client_that_leaves_too_much_unread_is_disconnected(
     qemu: Qemu, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(nbd_entrance, "MAX_HELD_BYTES", 4 * MIB)
+    monkeypatch.setattr(nbd_server, "MAX_HELD_BYTES", 4 * MIB)
     async with qemu.entrance() as path, stalled_reader(path, 8) as reader:
         await qemu.run("stop", deadline_s=DEADLINE_S)
         assert len(await reader.read()) < 8 * MIB

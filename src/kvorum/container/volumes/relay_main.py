@@ -47,7 +47,7 @@ class _Side:
         return data
 
     def receive_option_reply(self) -> bytes:
-        """The last reply brings a connection to QEMU itself, which outlives pvedaemon (``nbd_entrance``)."""
+        """The last reply brings a connection to QEMU itself, which outlives pvedaemon (``nbd_server``)."""
         head, descriptors, _, _ = socket.recv_fds(self.socket, _OPTION_REPLY.size, 1)
         head += self.receive(_OPTION_REPLY.size - len(head))
         for descriptor in descriptors:
