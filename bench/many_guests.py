@@ -4,7 +4,7 @@ Three nodes run in one process, and the disks are in memory. The guests are off.
 time for one guest.
 
 - ``protect``: Protect gives every guest a replica. Only the daemons count.
-- ``night``: each guest has 14 backups in one repository; all but one guest's first are copies of its records.
+- ``night``: each guest has 14 backups in one repository. Most are made up, and share the data of a real one.
   A job backs up ``SAMPLE`` guests, and prunes one backup of each. All processes count. The final
   ``restic prune`` is shared among all guests.
 """
@@ -39,7 +39,7 @@ BACKUPS, SAMPLE, DISK_MIB = 14, 5, 12
 
 
 async def create(cluster: ThreeNodes, vmids: range) -> None:
-    """Create VMs with three pieces of data, of which a night changes one."""
+    """Create VMs with an empty disk of three pieces."""
     for vmid in vmids:
         await cluster.create(vmid, scsi0=f"local:{DISK_MIB / 1024},format=qcow2")
 
