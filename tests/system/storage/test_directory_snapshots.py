@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from pathlib import Path
+from unittest import mock
 
 import pytest
 from permits import ANYTHING
@@ -12,7 +13,7 @@ from skips import needs_qemu
 from kvorum.core.ids import VolumeId
 from kvorum.storage import StorageError
 from kvorum.storage.errors import NotADiskImage
-from kvorum.storage.images import operations
+from kvorum.storage.images import operations, qemu_img
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import entry_of
 
@@ -69,6 +70,29 @@ async def test_a_rollback_restores_a_disks_content(storage: DirectoryStorage) ->
     for name, byte in (("one", 1), ("two", 2), ("one", 1)):
         await storage.rollback(volume, name, ANYTHING)
         assert holds(storage, volume, byte)
+
+
+async def test_a_rollback_and_a_deletion_each_start_one_program(storage: DirectoryStorage) -> None:
+    volume = await storage.allocate(100, SIZE, "qcow2")
+    await storage.snapshot(volume, "one")
+    with mock.patch.object(qemu_img, "running", wraps=qemu_img.running) as running:
+        await storage.rollback(volume, "one", ANYTHING)
+        assert await storage.delete_snapshot(volume, "one", ANYTHING)
+    assert [call.args[0][0] for call in running.call_args_list] == ["snapshot", "snapshot"]
+    assert not await storage.snapshots(volume)
+
+
+@pytest.mark.parametrize("change", ["rollback", "delete_snapshot"])
+async def test_damage_is_named_although_the_image_lists_its_snapshot(
+    storage: DirectoryStorage, change: str
+) -> None:
+    volume = await storage.allocate(100, SIZE, "qcow2")
+    await storage.snapshot(volume, "one")
+    with storage.path(volume).open("r+b") as image:
+        image.seek(40)  # the offset of the L1 table, which must be that of a cluster
+        image.write((1).to_bytes(8))
+    with pytest.raises(NotADiskImage):
+        await getattr(storage, change)(volume, "one", ANYTHING)
 
 
 async def test_a_disk_that_has_grown_gets_its_size_back(storage: DirectoryStorage) -> None:

@@ -14,7 +14,7 @@ import asyncio
 import contextlib
 import os
 import re
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 from typing import ClassVar, Self
@@ -268,22 +268,31 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
             await operations.make_snapshot(self.path(volume), name)
 
     async def _rollback(self, volume: VolumeId, name: str) -> None:
-        await self.check_rollback(volume, name)
+        if not await self._table_has(volume, name):
+            await self.check_rollback(volume, name)
         if self._snapshots_by_copy(volume):
             await asyncio.shield(asyncio.to_thread(copied_snapshots.roll_back, self.path(volume), name))
         else:
-            await self.check_format(volume)
-            await operations.apply_snapshot(self.path(volume), name)
+            await self._change_snapshot(operations.apply_snapshot, volume, name)
 
     async def _delete_snapshot(self, volume: VolumeId, name: str) -> bool:
         if self._snapshots_by_copy(volume):
             await self._must_exist(volume)
             return await asyncio.shield(asyncio.to_thread(copied_snapshots.delete, self.path(volume), name))
-        if name not in await self.snapshots(volume):
+        if not await self._table_has(volume, name) and name not in await self.snapshots(volume):
             return False
-        await self.check_format(volume)
-        await operations.delete_snapshot(self.path(volume), name)
+        await self._change_snapshot(operations.delete_snapshot, volume, name)
         return True
+
+    async def _change_snapshot(
+        self, change: Callable[[Path, str], Awaitable[None]], volume: VolumeId, name: str
+    ) -> None:
+        try:
+            await self.check_format(volume)
+            await change(self.path(volume), name)
+        except StorageError:
+            await self.snapshots(volume)  # its error tells a damaged image from one that can't be read
+            raise
 
     async def snapshots(self, volume: VolumeId) -> frozenset[str]:
         path = self.path(volume)
@@ -294,6 +303,17 @@ class DirectoryStorage(DiskStorage, Snapshots, LinkedClones, Backups):
             return await asyncio.to_thread(copied_snapshots.names, path)
         info = await inspection.inspect(path, self.format(volume))
         return frozenset(snapshot.name for snapshot in info.snapshots)
+
+    async def _table_has(self, volume: VolumeId, name: str) -> bool:
+        """Returns whether a qcow2 image's own table lists a snapshot. This saves a start of qemu-img.
+
+        Only "yes" is certain, and it does not say that the image is sound.
+        """
+        if self.format(volume) == "qcow2":
+            with contextlib.suppress(StorageError, OSError, OverflowError, ValueError):
+                await self.access(qcow2_snapshots.find, self.path(volume), name)
+                return True
+        return False
 
     def _snapshots_by_copy(self, volume: VolumeId) -> bool:
         """Returns whether snapshots of a volume are made by copying its file."""
