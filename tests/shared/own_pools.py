@@ -24,9 +24,9 @@ def sh(script: str) -> str:
 
 
 @contextlib.contextmanager
-def _pool(node: str, is_zfs: bool) -> Iterator[None]:
+def _pool(node: str, is_zfs: bool, mib: int) -> Iterator[None]:
     name = f"pool-{node}"
-    device = sh(f"truncate -s 256M /tmp/{name}; losetup --find --show /tmp/{name}").strip()
+    device = sh(f"truncate -s {mib}M /tmp/{name}; losetup --find --show /tmp/{name}").strip()
     thin = f"vgcreate {name} {device}; lvcreate -y --type thin-pool -L 160M -n data {name}"
     sh(f"zpool create {name} {device}" if is_zfs else thin)
     try:
@@ -37,7 +37,7 @@ def _pool(node: str, is_zfs: bool) -> Iterator[None]:
 
 
 @contextlib.asynccontextmanager
-async def cluster_with_pools(kind: str) -> AsyncIterator[ThreeNodes]:
+async def cluster_with_pools(kind: str, pool_mib: int = 256) -> AsyncIterator[ThreeNodes]:
     """Yields a cluster whose ``STORAGE`` has the kind ``zfspool`` or ``lvmthin``, with a pool for each node.
 
     It changes Kvorum's classes for the rest of the process.
@@ -56,7 +56,7 @@ async def cluster_with_pools(kind: str) -> AsyncIterator[ThreeNodes]:
     settings = {"pool": "own", "sparse": 1} if is_zfs else {"vgname": "own", "thinpool": "data"}
     with contextlib.ExitStack() as stack:
         for node in three_nodes.NAMES:
-            stack.enter_context(_pool(node, is_zfs))
+            stack.enter_context(_pool(node, is_zfs, pool_mib))
         async with running_cluster(Path(tempfile.mkdtemp(dir="/var/tmp"))) as cluster:
             await cluster.call("POST", "/storage", {"type": kind, "storage": STORAGE, **settings})
             yield cluster
