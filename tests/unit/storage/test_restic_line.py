@@ -1,7 +1,9 @@
 """Tests how often restic's work begins anew while the line is down."""
 
 import asyncio
-from unittest.mock import Mock
+import gc
+import weakref
+from unittest.mock import MagicMock, Mock
 
 import pytest
 from driven_clock import hurry
@@ -45,3 +47,25 @@ async def test_the_event_loop_has_the_same_rule(starts):
 def test_a_long_try_begins_the_count_anew(monkeypatch):
     monkeypatch.setattr(line, "_PROGRESS_S", -1.0)
     assert line.patiently(Mock(side_effect=[*[LineDown("down")] * 5, "done"]), pauses_s=[0]) == "done"
+
+
+async def test_the_relay_keeps_a_connection_that_nothing_else_refers_to(monkeypatch):
+    """asyncio refers only weakly to a task that waits for a stream."""
+    waiting = weakref.WeakSet()
+
+    async def connect(*arguments, **options):
+        waiting.add(future := asyncio.get_running_loop().create_future())
+        await future
+
+    monkeypatch.setattr(asyncio, "open_connection", connect)
+    monkeypatch.setattr(line.threading, "Thread", Mock())
+    monkeypatch.setattr(line.PinnedTls, "_serve", Mock())
+    monkeypatch.setattr(line.socket, "create_server", MagicMock())
+    relay = line.PinnedTls(REPOSITORY.server, "")
+    task = weakref.ref(asyncio.create_task(relay._pass_on(Mock(), to_restic := Mock())))
+    await asyncio.sleep(0)
+    gc.collect()
+    (future,) = waiting
+    future.set_exception(ConnectionRefusedError())
+    await task()
+    to_restic.close.assert_called_once()

@@ -155,6 +155,7 @@ class PinnedTls:
         self._server, self._fingerprint = server, fingerprint
         self.refusal = ""
         """Why the latest connection was not passed on, if its certificate was another one."""
+        self._tasks = set[asyncio.Task[object]]()
         listener = socket.create_server(("127.0.0.1", 0))
         self.port: int = listener.getsockname()[1]
         threading.Thread(
@@ -165,6 +166,9 @@ class PinnedTls:
         await (await asyncio.start_server(self._pass_on, sock=listener)).serve_forever()
 
     async def _pass_on(self, requests: asyncio.StreamReader, to_restic: asyncio.StreamWriter) -> None:
+        if task := asyncio.current_task():  # asyncio would let the garbage collector end it
+            self._tasks.add(task)
+            task.add_done_callback(self._tasks.discard)
         server, context = self._server, outgoing_tls.context(verify=False)
         with contextlib.suppress(OSError), contextlib.closing(to_restic):
             answers, to_server = await asyncio.open_connection(server.host, server.port, ssl=context)
