@@ -91,7 +91,8 @@ class Interview:
         network = offers_network(proposal) and not (bridge or joins) and _until_valid(self._network)
         choice = _until_valid(self._storage) if proposal["sources"] and not proposal["storages"] else None
         notifications = None if proposal["targets"] or joins else _until_valid(self._notifications)
-        answers = Answers(password, "", name, address, bridge, cluster, None, notifications, network)
+        url = _until_valid(self._heartbeat) if notifications and not proposal.get("has_heartbeat") else ""
+        answers = Answers(password, "", name, address, bridge, cluster, None, notifications, network, url)
         return answers, choice
 
     def _ask(self, question: str, default: str = "") -> str:
@@ -193,6 +194,11 @@ class Interview:
                 values[each.name] = value
         self._checked(Answers(notifications=values))
         return values
+
+    def _heartbeat(self) -> str:
+        url = self._ask("Heartbeat URL of Healthchecks or Uptime Kuma, to hear of a power cut (optional)")
+        self._checked(Answers(heartbeat=url))
+        return url
 
 
 def _until_valid(ask: Callable[[], T]) -> T:

@@ -7,6 +7,7 @@ from kvorum.core.sections import Section
 from kvorum.notifications import checks, conditions, configuration, wording
 from kvorum.store.cluster_files import ClusterFile, Listed, change_sections
 
+HEARTBEAT_FILE = "priv/heartbeat"
 _KINDS = ("matchers", *(f"endpoints/{type}" for type in configuration.TARGETS))
 _LISTS = ("targets", *_KINDS, *(f"{kind}/{{name}}" for kind in _KINDS))
 _HOSTNAMES = "exact:hostname="
@@ -48,5 +49,6 @@ FILES = (
     ),
     ClusterFile(configuration.PRIVATE_FILE, check=checks.private_problems),
     ClusterFile(f"{wording.FOLDER}/{{name}}.hbs", check=checks.template_problems),
+    ClusterFile(HEARTBEAT_FILE),
     ClusterFile(conditions.FILE),  # each check of a condition drops the nodes and guests that are gone
 )

@@ -90,6 +90,14 @@ class Senders:
         except TimeoutError:
             raise DeliveryError(f"'{self._sendmail}' did not end within {DEADLINE_S:g} s") from None
 
+    async def fetch(self, request: webhook.Request, deadline_s: float) -> None:
+        """Send one HTTP request. Raises ``KvorumError``, whose message has no secrets."""
+        try:
+            async with asyncio.timeout(deadline_s):
+                await self._request(request)
+        except TimeoutError:
+            raise DeliveryError(f"no answer within {deadline_s:g} s") from None
+
     async def _mail(self, target: Entry, notification: Notification, id: str, mailto: Sequence[str]) -> None:
         is_local = target.type == "sendmail"
         users = read_users(self._store).users

@@ -62,6 +62,12 @@ def request(target: Entry, notification: Notification) -> Request:
     return (_preset if target.get(presets.OPTION) else _webhook)(target, notification)
 
 
+def bare_request(url: str) -> Request:
+    """Returns a request that only fetches a URL. Raises ``KvorumError``."""
+    check_url(url)
+    return Request("GET", url, {}, None, tuple(_plain_secrets(url, {})))
+
+
 def shortened(notification: Notification, length: int) -> Notification:
     """Returns the notification with a message of at most ``length`` characters, which says if it was cut."""
     if len(notification.message) <= length:

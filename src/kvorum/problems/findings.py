@@ -9,6 +9,7 @@ from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
+from kvorum.core.problems import Severity
 from kvorum.guests.registry import owners
 from kvorum.ha import closing
 from kvorum.ha.manager import status_file
@@ -17,8 +18,8 @@ from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status.guest_states import parsed_resources, parsed_status
 from kvorum.ha.status.reports import CRM, LRM
 from kvorum.notifications import outages
-from kvorum.problems import cluster
-from kvorum.problems.causes import Surroundings, calmed, with_returns
+from kvorum.problems import acknowledgements, cluster, report
+from kvorum.problems.causes import Surroundings, by_cause, calmed, with_returns
 from kvorum.problems.cluster import Entry
 from kvorum.problems.listing import Placement, Rights, listing
 from kvorum.replication.records.config import jobs
@@ -26,7 +27,7 @@ from kvorum.storage import StorageEntry
 from kvorum.storage.config import FILE, StorageConfig
 from kvorum.storage.kinds.registry import entry_of
 from kvorum.storage.statistics import read_records
-from kvorum.store import Store, absences
+from kvorum.store import Edit, Store, absences
 from kvorum.store.node_versions import node_versions
 
 _RESOURCES = Memo(parsed_resources)
@@ -43,6 +44,21 @@ def listed(
     around = surroundings(store)
     findings = calmed(with_returns(_findings(store, reports), around), around)
     return listing(findings, is_allowed, placement, only_node)
+
+
+def open_errors(store: Store) -> list[str]:
+    """Returns the codes of the cluster's errors whose causes nobody has acknowledged."""
+    findings = listed(store, store.published(report.KEY), lambda path, privilege: True)
+    known = acknowledgements.parse(Edit(store).text(acknowledgements.FILE))
+    return sorted(
+        {
+            each.problem.code
+            for cause in by_cause(findings, surroundings(store))
+            if not (cause.id in known and known[cause.id].covers(cause))
+            for each in (*cause.entries, *cause.consequences)
+            if each.problem.severity is Severity.ERROR
+        }
+    )
 
 
 def surroundings(store: Store) -> Surroundings:

@@ -237,7 +237,15 @@ def build(
         "updates": _updates(base, machine, manager, services.get(Notifier)),
         "lists of backups": lister.running(),
         "components": components.running(
-            "storage_checks", "ceph_health", "links", "rolling", "verdicts", "metrics", "acme"
+            "storage_checks",
+            "ceph_health",
+            "links",
+            "rolling",
+            "verdicts",
+            "protection_gaps",
+            "heartbeat",
+            "metrics",
+            "acme",
         ),
         "openings": components.running("openings"),
         "sleep": components.running("sleep"),
@@ -520,7 +528,7 @@ def _notifications(base: Base, machine: Machine) -> Part:
         states,
         lambda text, severity: base.cluster_log.note(ROOT, text, severity),
     )
-    senders = Senders(store, machine.full_name, machine.sendmail)
+    senders = add(Senders, Senders(store, machine.full_name, machine.sendmail))
     notifier: Notifier = add(Notifier, Notifier(store, senders, deliveries))
     conditions = add(Conditions, Conditions(store, notifier.notify))
     base.services.checks.add(

@@ -28,6 +28,7 @@ CLUSTER_FILES = ClusterFiles(
         "rolling": [],
         "notifications": ["notifications.cfg", "priv/notifications.cfg", "notification-templates"],
         "problems": [],
+        "protection": [],
         "selftest": [],
         "metrics": ["status.cfg"],
         "acme": ["priv/acme/plugins.cfg"],

@@ -402,6 +402,32 @@ def verdicts(base: Base) -> None:
     overdue_notices.register(services.get(Conditions), store, reader)
 
 
+@component("protection.gaps", files=["nodes/{node}/qemu-server", "nodes/{node}/lxc"], needs=["verdicts"])
+def protection_gaps(base: Base) -> Part:
+    from kvorum.core.reconciler import running
+    from kvorum.protection import gap_record, gaps
+    from kvorum.protection.verdict_reader import Verdicts
+
+    store, services = base.store, base.services
+    watch = services.add(gaps.Gaps, gaps.Gaps(store, services.get(Verdicts)))
+    files = gap_record.FILE, "waivers", "jobs.cfg", "replication.cfg", "ha/resources.cfg"
+    changes = store.on_files(*files, *(each.config_folder(store.node) for each in GuestType))
+    services.checks.add(gaps.CHECK, watch.problems, on=[changes], every_s=6 * TICK_S)
+    return running(watch.reconciler)
+
+
+@component(files=["priv/heartbeat"])
+def heartbeat(base: Base) -> Part:
+    from kvorum.core.reconciler import running
+    from kvorum.notifications.heartbeat import Heartbeat
+    from kvorum.notifications.senders import Senders
+    from kvorum.problems.findings import open_errors
+
+    calls = Heartbeat(base.store, base.services.get(Senders), partial(open_errors, base.store))
+    base.services.checks.add("heartbeat", calls.problems, on=[base.store.on_files("priv/heartbeat")])
+    return running(calls.reconciler)
+
+
 @component("metrics", files=["status.cfg"])
 def metrics(base: Base) -> Part:
     from kvorum.metrics import exporter as metrics_exporter

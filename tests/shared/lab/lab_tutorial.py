@@ -45,7 +45,7 @@ def dialogue_of(lab: Lab, example: Shown, ntfy: str = "") -> Sequence[tuple[str,
     if example.text != "pvenode setup":
         return []
     create = [("Cluster (", "create"), ("Name of the cluster [home]", "")]
-    phone = [("Send problems to", "ntfy"), ("Topic", ""), ("Server", ntfy), ("Token", "")]
+    phone = [("Send problems to", "ntfy"), ("Topic", ""), ("Server", ntfy), ("Token", ""), ("Heartbeat", "")]
     create += phone if ntfy else [("Send problems to", "")]
     join = [
         ("Cluster (", "join"),

@@ -31,6 +31,10 @@ async def test(request: web.Request) -> web.Response:
     return refuse(500, notifications.failure) if notifications.failure else data(None)
 
 
+async def heartbeat(request: web.Request) -> web.Response:
+    return data({"state": "off"})
+
+
 async def sendmail(request: web.Request) -> web.Response:
     return data(int(request.app[WORLD].notifications.has_sendmail))
 
@@ -48,6 +52,7 @@ def add_routes(app: web.Application, api: str) -> None:
     path = f"{api}/cluster/notifications"
     app.router.add_get(f"{api}/kvorum/cluster/notifications/sendmail", sendmail)
     app.router.add_get(f"{api}/kvorum/cluster/notifications/status", status)
+    app.router.add_get(f"{api}/kvorum/cluster/notifications/heartbeat", heartbeat)
     app.router.add_get(f"{api}/kvorum/cluster/notifications/presets", presets)
     app.router.add_get(f"{path}/targets", targets)
     app.router.add_get(f"{path}/matchers", matchers)

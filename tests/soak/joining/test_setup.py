@@ -40,6 +40,7 @@ def test_one_node_is_set_up_at_a_terminal_and_one_joins_from_a_file(make_lab) ->
         ("Topic", ""),
         ("Server [", "http://127.0.0.1:9"),
         ("Token", ""),
+        ("Heartbeat URL", ""),
         ("Carry it out", "yes"),
     ]
     status, screen = converse(lab, "n1", "pvenode setup", dialogue)

@@ -140,6 +140,15 @@ def test_a_target_that_the_joined_cluster_has_is_not_added_again(server, tmp_pat
     assert posts(server) == ["/cluster/config/join"]
 
 
+@pytest.mark.parametrize("has_one", [False, True])
+def test_a_heartbeat_is_set_up_unless_the_cluster_has_one(server, tmp_path, capsys, has_one: bool) -> None:
+    path = "/kvorum/cluster/notifications/heartbeat"
+    server.answer(STATE, {"daemon": 1, "proposal": propose(replace(FACTS, has_heartbeat=has_one))})
+    server.answer(f"POST {path}", None)
+    assert from_file(tmp_path, 'bridge = false\nheartbeat = "https://hc.example.com/5bf66975"') == 0
+    assert posts(server) == [path] * (not has_one) and "5bf66975" not in capsys.readouterr().out
+
+
 def test_a_card_that_is_not_used_gets_a_remark(server, tmp_path: Path, capsys) -> None:
     bridged = replace(FACTS, network=replace(FACTS.network, bridge="vmbr0"))
     server.answer(STATE, {"daemon": 1, "proposal": propose(bridged)})

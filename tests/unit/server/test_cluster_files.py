@@ -71,6 +71,7 @@ EXAMPLES = {
     "sdn/forwards.cfg": f"{NOTE}forward: tcp-80\n\tguest 100\n\nforward: tcp-81\n\tguest 200\n",
     "sdn/pve-ipam-state.json": '{"zones":{"lab":{"subnets":{"10.7.0.0/24":'
     '{"ips":{"10.7.0.2":{"vmid":100}}}}}}}',
+    "protection-gaps.json": '{"100":{"backup":1},"101":{"ha":1}}',
     "notifications.cfg": f"{NOTE}matcher: a\n\tmatch-field exact:hostname=n2,n1\n",
 }
 """The files whose text names the node n1 or its guest 100. The guest 200 belongs to another node."""
@@ -79,7 +80,7 @@ FIXED_TEXT = "priv/ha-fence/pdu"
 NAME_NOBODY = """
 authkey.pub authkey.pub.old datacenter.cfg disk-ids/{vmid} domains.cfg identities/{vmid} job-runs.json
 pve-root-ca.pem pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.key
-priv/ha.key.next priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey
+priv/heartbeat priv/ha.key.next priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey
 priv/qdevice/qdevice-net-node.p12 waivers/{vmid} replaced-disks/{vmid} backup-removals.json
 backup-owners.json
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login

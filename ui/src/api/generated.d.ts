@@ -1870,6 +1870,18 @@ export interface Answers {
   };
   "POST /kvorum/cluster/nodes/{}/withdraw": { data: null };
   "GET /kvorum/cluster/notifications": { data: Array<{ name: string; subdir: string }> };
+  "DELETE /kvorum/cluster/notifications/heartbeat": { data: null };
+  "GET /kvorum/cluster/notifications/heartbeat": {
+    data: {
+      state: "off" | "silent" | "ok" | "withheld" | "failing";
+      server?: string;
+      node?: string;
+      "last-success"?: number;
+      error?: string;
+      "withheld-for"?: string;
+    };
+  };
+  "POST /kvorum/cluster/notifications/heartbeat": { data: null };
   "GET /kvorum/cluster/notifications/presets": {
     data: Array<{
       preset: "ntfy" | "telegram" | "discord" | "slack" | "mail";
@@ -2894,6 +2906,7 @@ export interface Answers {
         pooled: Array<string>;
         installed: Array<"lvmthin" | "zfspool">;
         targets: Array<string>;
+        has_heartbeat?: 0 | 1;
         public?: { firewall: 0 | 1; second_factor: 0 | 1 };
       };
     };

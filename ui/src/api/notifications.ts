@@ -36,6 +36,13 @@ export type DeliveryRow = Row<"/kvorum/cluster/notifications/status">;
 export const useDeliveries = () =>
   useLive(["notifications", "status"], `/kvorum${PATH}/status`, { missing: NO_DELIVERIES, polled: true });
 
+const HEARTBEAT = `/kvorum${PATH}/heartbeat` as const;
+
+export const useHeartbeat = () =>
+  useLive(["notifications", "heartbeat"], HEARTBEAT, { missing: null, polled: true });
+export const setHeartbeat = (url: string) => callAndRefresh("POST", HEARTBEAT, { url });
+export const removeHeartbeat = () => callAndRefresh("DELETE", HEARTBEAT);
+
 /** Returns whether the node that serves this page has a sendmail program. */
 export const useSendmail = () =>
   useLive(["notifications", "sendmail"], `/kvorum${PATH}/sendmail`, { missing: 1 });

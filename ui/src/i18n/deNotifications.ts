@@ -4,6 +4,21 @@ import type { enNotifications } from "./enNotifications";
 export const deNotifications: Shape<typeof enNotifications> = {
   notifications: {
     targets: "Ziele",
+    heartbeat: {
+      title: "Heartbeat",
+      text: "Ohne Strom oder Internet kann der Cluster keine Nachricht schicken. Ein Dienst wie Healthchecks oder Uptime Kuma alarmiert Sie, wenn seine Aufrufe ausbleiben.",
+      set: "URL festlegen",
+      url: "URL",
+      hint: "Sie wird alle 30 Sekunden aufgerufen, solange es ein Quorum und keinen unbestätigten Fehler gibt. Sie bleibt geheim.",
+      submit: "Testen und speichern",
+      remove: "Heartbeat entfernen",
+      removeText: "Der Dienst schlägt Alarm, wenn Sie seine Prüfung nicht vorher pausieren.",
+      off: "Es ist kein Heartbeat eingerichtet.",
+      silent: (server: string) => `Zurzeit ruft kein Knoten ${server} auf.`,
+      ok: (server: string, time: string) => `Letzter Aufruf von ${server}: ${time}.`,
+      withheld: (server: string) => `${server} wird nicht aufgerufen, weil ein Fehler unbestätigt ist.`,
+      failing: (server: string) => `Der letzte Aufruf von ${server} ist fehlgeschlagen.`,
+    },
     matchers: "Regeln",
     matchersText:
       "Eine Regel schickt die Benachrichtigungen, die zu ihren Bedingungen passen, an ihre Ziele.",

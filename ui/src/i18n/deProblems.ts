@@ -277,6 +277,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "{guest} hat trotz Sicherungsjob keine aktuelle Sicherung.|Sichern Sie die VM jetzt, und prüfen Sie, ob ihr Knoten zur Zeit des Jobs läuft.",
     "backup-test-failed":
       "Die neueste Sicherung von {guest} hat den Restore-Test nicht bestanden.|Sichern Sie die VM erneut, und testen Sie die neue Sicherung.",
+    "protection-gap":
+      "{guest} ist seit über einem Tag nur lückenhaft gegen den Ausfall eines Knotens geschützt.|Richten Sie den Schutz ein, oder markieren Sie in der Übersicht des Gastes, was er nicht braucht.",
+    "protection-gap/backup":
+      "Die Sicherung von {guest} hat seit über einem Tag eine Lücke.|Richten Sie den Schutz ein, oder markieren Sie in der Übersicht des Gastes, was er nicht braucht.",
     "backup-missing":
       "Von {guest} ist trotz Sicherungsjob keine Sicherung mehr vorhanden.|Sichern Sie die VM jetzt, und klären Sie, was ihre Sicherungen entfernt hat.",
     "backup-test-failed/damaged":
@@ -381,6 +385,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Replikat von {guest} behält weniger Stände, weil der Platz auf {target} knapp wurde. Der neueste und der älteste bleiben.|Prüfen Sie, ob der Gast so viel schreiben soll. Schaffen Sie dann Platz, oder bewahren Sie weniger auf.",
     "replica-unannounced":
       "HA kann das Replikat von {guest} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
+    "heartbeat-fails":
+      "Knoten {node} kann die URL des Heartbeats nicht aufrufen.|Prüfen Sie den Überwachungsdienst, oder legen Sie eine andere URL fest.",
     "notification-undelivered":
       "Benachrichtigungen an das Ziel {target} kommen nicht an.|Korrigieren oder deaktivieren Sie das Ziel. Ein Test versucht es sofort.",
     "certificate-renewal-failed":

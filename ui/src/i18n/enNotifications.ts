@@ -2,6 +2,21 @@
 export const enNotifications = {
   notifications: {
     targets: "Targets",
+    heartbeat: {
+      title: "Heartbeat",
+      text: "Without power or internet, the cluster can't send a message. A service such as Healthchecks or Uptime Kuma alarms you when its calls stop.",
+      set: "Set URL",
+      url: "URL",
+      hint: "It is called every 30 seconds, while there is quorum and no error that you have not acknowledged. It is kept secret.",
+      submit: "Test and save",
+      remove: "Remove the heartbeat",
+      removeText: "The service will raise its alarm, unless you pause its check first.",
+      off: "No heartbeat is set up.",
+      silent: (server: string) => `No node calls ${server} at present.`,
+      ok: (server: string, time: string) => `The last call of ${server} was at ${time}.`,
+      withheld: (server: string) => `${server} is not called, because an error is not acknowledged.`,
+      failing: (server: string) => `The last call of ${server} has failed.`,
+    },
     matchers: "Rules",
     matchersText: "A rule sends the notifications that fit its conditions to its targets.",
     type: "Type",

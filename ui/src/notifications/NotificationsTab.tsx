@@ -30,6 +30,7 @@ import { Table, wide } from "../shell/Table";
 import { Trouble } from "../shell/Trouble";
 import { StateText } from "../tree/icons";
 import { Deliveries } from "./Deliveries";
+import { Heartbeat } from "./Heartbeat";
 import { MatcherDialog } from "./MatcherDialog";
 import { freeName, isUsed, rulesOf } from "./model";
 import { TargetDialog } from "./TargetDialog";
@@ -195,6 +196,7 @@ export function NotificationsTab() {
           ))}
         </Table>
       </Panel>
+      <Heartbeat refused={refused} />
       {dialog?.action === "target" && presets && (
         <TargetDialog
           presets={presets}

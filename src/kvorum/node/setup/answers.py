@@ -56,12 +56,15 @@ class Answers(_Table, frozen=True):
     """``service`` names the preset, and the other keys are its inputs."""
     network: bool | str = False
     """The name of a private network for the guests, or whether to make one with the proposed name."""
+    heartbeat: str = ""
+    """The URL that the cluster calls while all is well."""
 
     @property
     def has_secrets(self) -> bool:
         """Whether other users must not read the answers."""
         joins = self.cluster is not None and bool(self.cluster.token or self.cluster.password)
-        return joins or bool(self.root_password or self.root_password_hash or self.notifications)
+        has_password = bool(self.root_password or self.root_password_hash)
+        return joins or has_password or bool(self.notifications or self.heartbeat)
 
 
 _TABLES: Mapping[str, type[_Table]] = {"": Answers, "cluster": ClusterAnswers, "storage": StorageAnswers}

@@ -109,6 +109,7 @@ class Facts:
     """The types of storage whose programs the server has."""
     targets: Sequence[str] = ()
     """The notification targets that users have added."""
+    has_heartbeat: bool = False
     is_filtered: bool = False
     """Whether the firewall filters the server's own traffic."""
     has_second_factor: bool = False

@@ -13,7 +13,7 @@ from typing import Literal
 
 from kvorum.cluster.join.join_token import JoinToken, parse_token
 from kvorum.core import ids
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.plain_text import visible
 from kvorum.network.bridge import CAUTIONS, DEFAULT_BRIDGE
 from kvorum.network.vnets import values as vnet_values
@@ -22,11 +22,14 @@ from kvorum.node.setup.facts import StorageType
 from kvorum.node.setup.proposal import GIB, Proposal, SetupSource, is_own_name
 from kvorum.node.setup.storage import Choice, SetupError, choose
 from kvorum.notifications.presets import PRESETS
+from kvorum.notifications.webhook import check_url
 
 MIN_PASSWORD = 8
 MAX_CLUSTER_NAME = 15
 DEFAULT_NETWORK = "guests"
-Kind = Literal["password", "name", "address", "bridge", "cluster", "network", "storage", "notifications"]
+Kind = Literal[
+    "password", "name", "address", "bridge", "cluster", "network", "storage", "notifications", "heartbeat"
+]
 _TITLES: Mapping[StorageType, str] = {"lvmthin": "LVM-thin", "zfspool": "ZFS"}
 _INSTALLS: Mapping[StorageType, str] = {
     "lvmthin": "Install lvm2 and thin-provisioning-tools for it.",
@@ -65,6 +68,7 @@ def plan(proposal: Proposal, answers: Answers, typed: Choice | None = None) -> l
         *(Step("storage", f"Keep the storage {old}.", f"{own}/setup/storage", {"on": old}) for old in kept),
         *([_storage(proposal, own, choice, name)] if choice else ()),
         *(_notifications(proposal, answers.notifications) if answers.notifications is not None else ()),
+        *(_heartbeat(proposal, answers.heartbeat) if answers.heartbeat else ()),
     ]
 
 
@@ -300,6 +304,16 @@ def _storage(proposal: Proposal, own: str, choice: Choice, name: str) -> Step:
         parameters["erase"] = str(int(any(source["holds"] for source in choice.sources)))
     installs = "" if choice.type in proposal["installed"] else f" {_INSTALLS[choice.type]}"
     return Step("storage", text + installs, path, parameters)
+
+
+def _heartbeat(proposal: Proposal, url: str) -> Iterator[Step]:
+    try:
+        check_url(url)
+    except KvorumError as error:
+        raise SetupError(f"'heartbeat' is wrong: {error}") from None
+    if not proposal.get("has_heartbeat"):
+        text = "Call the heartbeat's URL while all is well, and try it now."
+        yield Step("heartbeat", text, "/kvorum/cluster/notifications/heartbeat", {"url": url})
 
 
 def _notifications(proposal: Proposal, wanted: Mapping[str, str | int]) -> Iterator[Step]:

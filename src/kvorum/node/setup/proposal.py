@@ -79,6 +79,7 @@ class Proposal(TypedDict):
     """The serial numbers and WWNs of the disks that ZFS or a volume group with a thin pool has."""
     installed: list[StorageType]
     targets: list[str]
+    has_heartbeat: NotRequired[bool]
     public: NotRequired[PublicGuards]
     """Missing unless the node has a public address."""
 
@@ -109,6 +110,7 @@ def propose(facts: Facts) -> Proposal:
         pooled=[text for disk in pooled for text in (disk.serial, disk.wwn) if text],
         installed=list(facts.installed),
         targets=list(facts.targets),
+        has_heartbeat=facts.has_heartbeat,
     )
     if has_public_address(map(ip_address, network.addresses)):
         proposal["public"] = PublicGuards(firewall=facts.is_filtered, second_factor=facts.has_second_factor)

@@ -27,6 +27,7 @@ from kvorum.node.disks.tools import DiskError, Tools
 from kvorum.node.host_identity import resolve, root_has_password
 from kvorum.node.network_problems import guest_bridges
 from kvorum.node.setup.facts import Disk, Facts, Group, Network, Pool, Storage, StorageType
+from kvorum.notifications.cluster_files import HEARTBEAT_FILE
 from kvorum.notifications.notifier import configuration
 from kvorum.storage import Storages
 from kvorum.store import Store
@@ -78,6 +79,7 @@ class Survey:
             ],
             installed=await _installed(self.changes.tools),
             targets=[target.name for target in targets if target.origin == "user-created"],
+            has_heartbeat=store.read(HEARTBEAT_FILE) is not None,
             is_filtered=self.is_filtered(),
             has_second_factor=has_second_factor(store),
         )  # fmt: skip
