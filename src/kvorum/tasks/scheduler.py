@@ -13,6 +13,7 @@ With ``SharedJobStateStore``, only one node of the cluster runs the job:
 from __future__ import annotations
 
 import asyncio
+import functools
 import logging
 import time
 from abc import ABC, abstractmethod
@@ -50,10 +51,15 @@ ATTEMPTS = 5
 Start = Callable[[Section], Awaitable[None]]
 
 
+@functools.lru_cache(maxsize=1)
+def _sections(text: str) -> tuple[Section, ...]:
+    return GUARDS.parse(text).sections
+
+
 def jobs_of_type(store: Store, type: str) -> dict[str, Section]:
     """Returns the jobs of one type by their ids."""
     file, jobs = store.read(FILE), dict[str, Section]()
-    for section in GUARDS.parse(file.text).sections if file is not None else ():
+    for section in _sections(file.text) if file is not None else ():
         if section.id and section.type == type:
             jobs.setdefault(section.id, section)
     return jobs

@@ -140,18 +140,21 @@ class Gaps:
         for sid, reason in outlook.immovable.items():
             yield Gap("", reason, kind=Kind.IMMOVABLE, sid=sid, node=node)
         for sid, target in outlook.moves.items():
+            if not self._prospects.accepts_no_loss(sid):
+                continue
             replica = self._prospects.replica_on(vmid_of(sid), target)
-            if replica is not None and self._is_leaving_sync(sid, replica):
+            if replica is not None and _is_leaving_sync(replica):
                 reason = (
                     f"Job {replica.job} is disabled, so its replica leaves sync, and the guest accepts no "
                     "loss. Enable the job, or allow a loss with max_replica_age."
                 )
                 yield Gap(Cause.TOO_OLD, reason, kind=Kind.STAYS_OFF, sid=sid, node=node)
 
-    def _is_leaving_sync(self, sid: str, replica: Freshness) -> bool:
-        """Returns whether a job was just disabled, so that HA will refuse its replica in a moment."""
-        is_in_sync = replica.sync is not None and replica.sync.state is SyncState.IN_SYNC
-        return is_in_sync and replica.neglect is Neglect.DISABLED and self._prospects.accepts_no_loss(sid)
+
+def _is_leaving_sync(replica: Freshness) -> bool:
+    """Returns whether a job was just disabled, so that its replica leaves sync in a moment."""
+    is_in_sync = replica.sync is not None and replica.sync.state is SyncState.IN_SYNC
+    return is_in_sync and replica.neglect is Neglect.DISABLED
 
 
 def _of_node(loss: Loss) -> Gap | None:

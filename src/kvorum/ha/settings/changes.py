@@ -10,6 +10,7 @@ The module also queues orders for the HA manager (``queue_order``).
 
 from __future__ import annotations
 
+import functools
 from collections.abc import Callable
 from dataclasses import dataclass, replace
 from typing import TypeVar
@@ -68,7 +69,12 @@ def read(store: Store) -> Draft:
 def read_file(store: Store, path: str) -> HaFile:
     """Returns one of the HA files as it is now."""
     file = store.read(path)
-    return HaFile.parse(path, file.text if file is not None else "")
+    return _parsed(path, file.text if file is not None else "")
+
+
+@functools.lru_cache(maxsize=4)
+def _parsed(path: str, text: str) -> HaFile:
+    return HaFile.parse(path, text)
 
 
 def read_status(store: Store) -> ManagerStatus:
