@@ -226,6 +226,9 @@ def test_a_rescue_ends_the_pause_while_another_node_is_between_its_reset_and_its
         pytest.param(26705, Shape(agents=True, virtual=True), id="a suspended manager's fence agent"),
         pytest.param(32120, Shape(pauses=True, replicas=True), id="a short lease ends in a quiet time"),
         pytest.param(46876, Shape(pauses=True, replicas=True), id="a replica becomes young enough"),
+        pytest.param(
+            94161, Shape(agents=True, virtual=True), id="a lease ends in a freeze between two ticks"
+        ),
     ],
 )
 def test_rare_walks(seed: int, shape: Shape) -> None:

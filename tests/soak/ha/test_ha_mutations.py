@@ -95,6 +95,11 @@ def switch_off_a_node_that_is_back(patch: Patch) -> None:
     patch.setattr(World, "cancels_agent", lambda self, source, name, version: False)
 
 
+def stop_feeding_after_a_while(patch: Patch) -> None:
+    feed = host.Host.feed
+    patch.setattr(host.Host, "feed", lambda self: None if self.armed and self.world.now > 100 else feed(self))
+
+
 def never_end_a_pause(patch: Patch) -> None:
     patch.setattr(Liveness, "may_end_pause", lambda self, now, version, *, is_unprotected: False)
 
@@ -222,6 +227,7 @@ MUTATIONS = [
     Mutation(trust_a_failed_fence_agent, AGENTS),
     Mutation(trust_a_power_off_forever, AGENTS),
     Mutation(switch_off_a_node_that_is_back, AGENTS),
+    Mutation(stop_feeding_after_a_while, VIRTUAL),
     Mutation(wait_too_short, FAST),
     Mutation(never_end_a_pause, replace(FAST, pauses=True)),
     Mutation(trust_in_guests_without_a_watchdog, first=280),

@@ -74,6 +74,7 @@ def freeze(world: World, host: Host) -> None:
         return
     boot, feeding = host.incarnation.boot, _about_to_feed(world, host)
     host.frozen = True
+    world.note_unhealthy(host)  # a short freeze may fall between two ticks
     world.reconnect()
 
     def thaw() -> None:

@@ -178,7 +178,7 @@ class World:
         # A short watchdog leaves no time to renew a lease that has just ended.
         holds = holds and not host.has_short_times
         if host.frozen or not (holds or self._is_healthy(host)):
-            self._last_unhealthy_at[host.name] = self.now
+            self.note_unhealthy(host)
         if host.power and not host.frozen:
             host.tick()
 
@@ -208,7 +208,7 @@ class World:
                 self.at(delay, partial(self._deliver, target, beat))
                 for host in (source, target):
                     if host.has_short_times:  # short times need heartbeats without delays
-                        self._last_unhealthy_at[host.name] = self.now
+                        self.note_unhealthy(host)
             else:
                 self._deliver(target, beat)
 
@@ -287,6 +287,10 @@ class World:
         return works and host.liveness is not None and host.liveness.lease.holds(host.clock())
 
     # Failures
+
+    def note_unhealthy(self, host: Host) -> None:
+        """Note that a node has a reason to be reset now."""
+        self._last_unhealthy_at[host.name] = self.now
 
     def check_watchdog(self, host: Host) -> None:
         """Let the node's watchdog fire if it was not fed in time."""
@@ -370,7 +374,7 @@ class World:
         """Switch a node on. After a rescue, the nodes that are off stay off."""
         if not (host.power or self.is_rescued):
             host.boot()
-            self._last_unhealthy_at[host.name] = self.now
+            self.note_unhealthy(host)
             self.reconnect()
 
     def _is_healthy(self, host: Host) -> bool:
