@@ -402,7 +402,12 @@ def verdicts(base: Base) -> None:
     overdue_notices.register(services.get(Conditions), store, reader)
 
 
-@component("protection.gaps", files=["nodes/{node}/qemu-server", "nodes/{node}/lxc"], needs=["verdicts"])
+# With HA or replication, a node's first guest may arrive by a failover, which must load no code.
+@component(
+    "protection.gaps",
+    files=["nodes/{node}/qemu-server", "nodes/{node}/lxc", "ha", "replication.cfg"],
+    needs=["verdicts"],
+)
 def protection_gaps(base: Base) -> Part:
     from kvorum.core.reconciler import running
     from kvorum.protection import gap_record, gaps

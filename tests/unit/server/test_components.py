@@ -34,8 +34,9 @@ from kvorum.tasks import scheduler
 
 FAILOVER = {"ha", "replication", "firewall"}
 TRIGGERS = {
-    RESOURCES: FAILOVER,
-    config.FILE: FAILOVER,
+    RESOURCES: FAILOVER | {"protection_gaps", "verdicts"},
+    config.FILE: FAILOVER | {"protection_gaps", "verdicts"},
+    "priv/heartbeat": {"heartbeat"},
     primary.path(100): FAILOVER,
     freshness.mark_path(100): FAILOVER,
     model.CLUSTER_FILE: {"firewall"},
