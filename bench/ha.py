@@ -152,6 +152,9 @@ def wait_until_settled(cluster: DemoCluster, guest: Demonstration) -> None:
     ):
         assert time.monotonic() < end, f"HA did not come back on all nodes: {status}"
         time.sleep(0.5)
+    while ", started)" not in (status := cluster.run(cluster.nodes[0], "ha-manager", "status")):
+        assert time.monotonic() < end, f"the manager does not start the guest: {status}"
+        time.sleep(0.5)
     node = assigned_node(cluster, cluster.nodes[0], guest.vmid)
     while "running" not in cluster.run(node, "qm", "status", str(guest.vmid)):
         assert time.monotonic() < end, "the guest does not run"
