@@ -10,14 +10,24 @@ LXC_FOLDER = Path("/var/lib/lxc")
 NO_ESCAPE = "-1"
 
 
-def attach(vmid: int, command: Sequence[str] = (), *, keep_environment: bool = False) -> list[str]:
-    """Returns the command that runs ``command`` as the container's root, or else root's shell."""
-    clear = ("--clear-env", "--keep-var", "TERM", "--set-var", "HOME=/root")
+def attach(
+    vmid: int,
+    command: Sequence[str] = (),
+    *,
+    keep_environment: bool = False,
+    user: tuple[str, str] | None = None,
+) -> list[str]:
+    """Returns the command that runs ``command`` as the container's root, or else root's shell.
+
+    ``user`` has the ids of another user and group. That user keeps the container's own ``HOME``.
+    """
+    clear = ("--clear-env", "--keep-var", "TERM")
+    account = ("--uid", user[0], "--gid", user[1]) if user else ("--set-var", "HOME=/root")
     return [
         "lxc-attach",
         "--name",
         str(vmid),
-        *(("--keep-env",) if keep_environment else clear),
+        *(("--keep-env",) if keep_environment else (*clear, *account)),
         "--",
         *command,
     ]

@@ -21,6 +21,7 @@ from kvorum.core import lenient
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
 from kvorum.guests.registry import owners
+from kvorum.guests.status import checks
 from kvorum.guests.status.labels import configured_labels
 from kvorum.guests.status.statistics import KEY as GUESTS
 from kvorum.guests.status.statistics import GuestRecord, decode_records
@@ -42,6 +43,8 @@ Published = Mapping[str, bytes]
 
 _encoder = msgspec.json.Encoder()
 _Notes = Mapping[int, Note]
+_Inputs = tuple[Published, Published, Published, Mapping[str, str], _Notes]
+_NodeInputs = tuple[bytes, bytes, _Notes]
 
 
 class ResourceRows:
@@ -49,11 +52,9 @@ class ResourceRows:
 
     def __init__(self, store: Store) -> None:
         self._store = store
-        self._guests: Memo[tuple[Published, Published, Mapping[str, str], _Notes], dict[int, bytes]] = Memo(
-            self._make_guests
-        )
+        self._guests: Memo[_Inputs, dict[int, bytes]] = Memo(self._make_guests)
         self._owners = Memo(owners)
-        self._guest_row_caches: dict[str, Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]] = {}
+        self._guest_row_caches: dict[str, Memo[_NodeInputs, dict[int, tuple[str, bytes]]]] = {}
         self._nodes = Memo(_make_nodes)
         self._storages = Memo(_make_storages)
         self._users = Memo(_parse_users)
@@ -69,7 +70,8 @@ class ResourceRows:
         """Maps each VM id to the guest's JSON row, in ascending order of ids."""
         notes = self._notes.of((self._pool_of.of(self.pools()), self._ha.all(), self._ha.recovered()))
         published, strays = self._store.published(GUESTS), self._store.published(STRAYS)
-        return self._guests.of((published, strays, self._store.guests(), notes))
+        checked = self._store.published(checks.KEY)
+        return self._guests.of((published, strays, checked, self._store.guests(), notes))
 
     def nodes(self) -> Mapping[str, bytes]:
         """Maps each node name to its full JSON row. Show a row only to callers who may audit that node."""
@@ -95,14 +97,13 @@ class ResourceRows:
         yield from ((_id_of(row), row) for row in self.guests().values())
         yield from ((f"storage/{node}/{name}", row) for (node, name), row in self.storages().items())
 
-    def _make_guests(
-        self, inputs: tuple[Published, Published, Mapping[str, str], _Notes]
-    ) -> dict[int, bytes]:
-        published, strays, paths, notes = inputs
+    def _make_guests(self, inputs: _Inputs) -> dict[int, bytes]:
+        published, strays, checked, paths, notes = inputs
         for stale_node in self._guest_row_caches.keys() - published.keys():
             del self._guest_row_caches[stale_node]
         rows_by_node = {
-            node: self._guest_row_cache_for(node).of((data, notes)) for node, data in published.items()
+            node: self._guest_row_cache_for(node).of((data, checked.get(node, b""), notes))
+            for node, data in published.items()
         }
         names: dict[int, str] | None = None
         no_rows: dict[int, tuple[str, bytes]] = {}
@@ -133,19 +134,24 @@ class ResourceRows:
         }
         return dict(sorted({**rows, **stray_rows}.items())) if stray_rows else rows
 
-    def _guest_row_cache_for(self, node: str) -> Memo[tuple[bytes, _Notes], dict[int, tuple[str, bytes]]]:
+    def _guest_row_cache_for(self, node: str) -> Memo[_NodeInputs, dict[int, tuple[str, bytes]]]:
         """Returns the cache for the ``/cluster/resources`` rows of the guests on ``node``.
 
         The cache maps each VM id to the guest's name and JSON row. The rows are built from the guest status
         that ``node`` has published. If that status can't be decoded, there are no rows.
         """
 
-        def make(inputs: tuple[bytes, _Notes]) -> dict[int, tuple[str, bytes]]:
-            data, notes = inputs
+        def make(inputs: _NodeInputs) -> dict[int, tuple[str, bytes]]:
+            data, checked, notes = inputs
+            states = checks.decode(checked)
             return {
                 guest.vmid: (
                     guest.name,
-                    _encoder.encode(resources.guest_row(guest, node, notes.get(guest.vmid, NO_NOTE))),
+                    _encoder.encode(
+                        resources.guest_row(
+                            guest, node, notes.get(guest.vmid, NO_NOTE), states.get(guest.vmid)
+                        )
+                    ),
                 )
                 for guest in _decoded(data)
             }

@@ -19,6 +19,7 @@ from msgspec import UNSET, UnsetType
 
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VMID_MIN
+from kvorum.guests.status.checks import State, Status
 from kvorum.guests.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
 from kvorum.storage import StorageEntry
@@ -31,6 +32,8 @@ _OWN_FIELDS = {
     "trouble": "kvorum-trouble",
     "crashed": "kvorum-crashed",
     "ha_paused": "kvorum-ha-paused",
+    "check": "kvorum-check",
+    "check_state": "kvorum-check-state",
 }
 
 
@@ -71,6 +74,9 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_
     recovered_from: str | UnsetType = UNSET
     ha_paused: int | UnsetType = UNSET
     """1 while HA has paused the guest, because its node has no majority."""
+    check: str | UnsetType = UNSET
+    """The check of the guest's service: ``port 5432`` or ``command``."""
+    check_state: State | UnsetType = UNSET
 
 
 _OwnNodeFields = TypedDict(
@@ -168,7 +174,7 @@ def bare_node_row(row: NodeRow) -> NodeRow:
     return NodeRow(id=row["id"], type="node", node=row["node"], level=row["level"], status=row["status"])
 
 
-def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
+def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE, check: Status | None = None) -> GuestRow:
     """Returns a guest's row, built from the record that its node has published."""
     return GuestRow(
         id=f"{record.type}/{record.vmid}",
@@ -198,6 +204,8 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE) -> GuestRow:
         trouble=record.problem or UNSET,
         crashed=record.crashed or UNSET,
         ha_paused=int(record.ha_paused) or UNSET,
+        check=check.label if check else UNSET,
+        check_state=check.state if check else UNSET,
     )
 
 

@@ -112,7 +112,9 @@ has succeeded.
         """\
 {{#each guests}}
 {{guest}} runs on node '{{node}}', {{#if from-replica}}from its replica. It has lost \
-{{#if lost}}at most the last {{duration lost}} of{{else}}no{{/if}} writes.{{else}}with its own disks.{{/if}}
+{{#if lost}}at most the last {{duration lost}} of{{else}}no{{/if}} writes.{{else}}with its own disks.{{/if}}\
+{{#if answered}} Its service answered again at {{timestamp answered}}.\
+{{else}}{{#if checked}} Its service has not answered yet.{{/if}}{{/if}}
 {{/each}}
 """,
     ),

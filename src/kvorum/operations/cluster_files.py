@@ -25,6 +25,7 @@ FILES = (
     ClusterFile("identities/{vmid}"),
     ClusterFile("replaced-disks/{vmid}"),
     ClusterFile("waivers/{vmid}"),
+    ClusterFile("priv/checks/{vmid}"),
     ClusterFile("priv/cloudinit/{vmid}"),
     ClusterFile(removed.FILE),
     *(

@@ -74,6 +74,8 @@ class RunningGuest:
         self.on_change: Callable[[], None] = lambda: None
         self.why_frozen: Callable[[], str] = lambda: ""
         """Returns the guest's ``Gate.pause_of``."""
+        self.resets = 0
+        """How often this daemon has seen the guest reboot."""
         self.end_reason = ""
         """Why the guest was stopped or has shut itself down. Stays empty if QEMU crashes."""
         self.io_error: io_errors.IoError | None = None
@@ -302,7 +304,7 @@ class RunningGuest:
             await self.tpm.kill()
 
     async def _follow(self) -> None:
-        names = ("SHUTDOWN", "BLOCK_IO_ERROR", "QUORUM_REPORT_BAD", *_STATUS_EVENTS)
+        names = ("SHUTDOWN", "RESET", "BLOCK_IO_ERROR", "QUORUM_REPORT_BAD", *_STATUS_EVENTS)
         async with self.monitor.listen(*names) as events:
             with contextlib.suppress(QmpLost):
                 while event := await events.next():
@@ -313,6 +315,8 @@ class RunningGuest:
                             self.end_reason = self.end_reason or str(event.data.get("reason", "shutdown"))
                             if event.data.get("guest") or event.data.get("reason") == "host-qmp-system-reset":
                                 self.has_shut_down.set()
+                        case "RESET":
+                            self.resets += 1
                         case "QUORUM_REPORT_BAD":
                             self._note_bad_child(event.data)
                         case "BLOCK_IO_ERROR":

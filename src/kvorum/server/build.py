@@ -243,6 +243,7 @@ def build(
             "rolling",
             "verdicts",
             "protection_gaps",
+            "guest_checks",
             "heartbeat",
             "metrics",
             "acme",

@@ -421,6 +421,20 @@ def protection_gaps(base: Base) -> Part:
     return running(watch.reconciler)
 
 
+@component("guest_checks", files=["nodes/{node}/qemu-server", "nodes/{node}/lxc", "ha", "replication.cfg"])
+def guest_checks(base: Base) -> Part:
+    from kvorum.backup.restore_test.isolation import is_test_vm
+    from kvorum.core.reconciler import running
+    from kvorum.guest_checks import file_systems, watch
+
+    services, manager = base.services, base.services.get(GuestManager)
+    guests = services.add(watch.GuestChecks, watch.GuestChecks(manager, is_test_vm))
+    services.checks.add(watch.CHECK, guests.problems, on=[guests.failures.watch])
+    usage = services.add(file_systems.FileSystems, file_systems.FileSystems(manager, is_test_vm))
+    services.checks.add(file_systems.CHECK, usage.problems, on=[usage.changed.watch])
+    return together(guests.running(), running(usage.reconciler))
+
+
 @component(files=["priv/heartbeat"])
 def heartbeat(base: Base) -> Part:
     from kvorum.core.reconciler import running

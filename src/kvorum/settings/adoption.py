@@ -62,7 +62,14 @@ STATE = re.compile(
 )
 """The files that are true only of the former cluster's machines and disks."""
 _OF_DISKS = "replaced-disks/{}"
-_OF_GUEST = ("identities/{}", "priv/cloudinit/{}", "firewall/{}.fw", "waivers/{}", _OF_DISKS)
+_OF_GUEST = (
+    "identities/{}",
+    "priv/cloudinit/{}",
+    "firewall/{}.fw",
+    "waivers/{}",
+    "priv/checks/{}",
+    _OF_DISKS,
+)
 _OF_ANY_GUEST = re.compile("|".join(each.format(r"\d+") for each in _OF_GUEST))
 _PAUSED = {
     replication.FILE: "replication jobs",

@@ -35,7 +35,9 @@ async def test(request: web.Request) -> web.Response:
                 text = "the guest agent answered 12 s after the start"
                 row["verification"] = {"state": "ok", "time": int(time.time()), "text": text}
 
-    lines = ["restore test passed: the guest agent answered 12 s after the start"]
+    lines = [
+        "restore test passed: the service passed its check, and the guest agent answered 12 s after the start"
+    ]
     return data(world.begin(request.match_info["node"], "restoretest", "100", lines, passed))
 
 

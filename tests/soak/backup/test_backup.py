@@ -75,7 +75,7 @@ def test_a_backup_passes_its_restore_test(cluster: Cluster, guest: GuestFactory)
     assert match
     output = cluster.run_ok("n1", "pvesm", "test-backup", f"local:backup/{match[2]}")
     print(output)
-    assert "restore test passed: the guest agent answered" in output
+    assert "restore test passed: booted; service not checked: the guest agent answered" in output
     listed = cluster.run_ok("n1", "pvesm", "list", "local", "--vmid", str(vmid))
     assert "ok, 0 hours ago" in listed
     assert "restore-test" not in cluster.run_ok("n1", "qm", "list")

@@ -134,7 +134,7 @@ async def test_a_stopped_container_is_backed_up_pruned_and_tested(
     for more in ({"compress": "zstd"}, {"compress": "0", "restore-test": 1}):
         await cluster.run("POST", DUMP, {"vmid": 200, "prune-backups": "keep-last=1", **more})
     (test,) = await cluster.tasks("n1", "restoretest")
-    assert "restore test passed: the container was still running" in test.log
+    assert "restore test passed: booted; service not checked: the container was still running" in test.log
     (backup,) = await backups(cluster, "local")
     assert backup["verification"]["state"] == "ok" and list(cluster.store.guests()) == ["200"]
 

@@ -293,7 +293,7 @@ async def test_after_a_job_one_of_its_backups_is_tested(
         await started[-1].run(under_test.log)
     assert [(work.type, work.id) for work in started] == [("vzdump", "100")] * 2 + [("restoretest", "100")]
     await started[-1].run(under_test.log)
-    assert "restore test passed: it booted" in under_test.log.lines
+    assert "restore test passed: booted; service not checked: it booted" in under_test.log.lines
     volumes = await under_test.node.storages.content("shared", 100, ("backup",))
     results = [volume.verification and volume.verification.state for volume in volumes]
     assert results[-1] == "ok" and not any(results[:-1]), "the newest is tested"

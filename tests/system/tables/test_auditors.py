@@ -16,6 +16,7 @@ from three_nodes import ThreeNodes
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.stored_secrets import MASK
+from kvorum.guests import checks
 
 CONTAINER = f"""entrypoint: server --token {MARK}
 env: PASSWORD={MARK}\\0PATH=/bin
@@ -57,6 +58,9 @@ async def plant(cluster: ThreeNodes) -> None:
         "lxc/202": MISTYPED,
     }.items():
         await cluster.store.write(f"nodes/n1/{name}.conf", text)
+    for vmid in (100, 200):
+        check = checks.Stored(checks.Check(command=("ready", MARK)))
+        await checks.change(cluster.store, vmid, lambda now, check=check: check, "root@pam")
     hook = {"method": "post", "url": f"http://127.0.0.1:1/{MARK}", "body": b64(f"the token is {MARK}")}
     header = f"name=Authorization,value={b64(f'Bearer {MARK}')}"
     await cluster.call("POST", f"{TARGETS}/webhook", {"name": "hook", "header": header, **hook})

@@ -60,7 +60,7 @@ DELETIONS = {
         /cluster/notifications/matchers/{name} /kvorum/cluster/(links/.*|qdevice|nodes/.*/page-certificate)
         /kvorum/cluster/update/package /kvorum/nodes/{node}/(update-package|file-restore/transfers/{id})
         /kvorum/copies/{vmid} /kvorum/nodes/{node}/(imports|root-mail|templates)
-        /kvorum/cluster/notifications/heartbeat
+        /kvorum/cluster/notifications/heartbeat /kvorum/nodes/{node}/(qemu|lxc)/{vmid}/check
         /kvorum/nodes/{node}/(backup-copies(/task)?|backup-exports/{id}|vm-images/{image})
         /kvorum/nodes/{node}/(protect|backup-job)/task /kvorum/cluster/settings
         /nodes/{node}/(certificates/.*|disks/.*|network|tasks/{upid}|storage/{storage}/.*)

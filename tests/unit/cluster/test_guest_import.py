@@ -7,6 +7,7 @@ from memory_store import MemoryStore
 
 from kvorum.cluster.join.guest_import import (
     GuestImport,
+    brought_checks,
     brought_identities,
     brought_waivers,
     clashes,
@@ -16,7 +17,7 @@ from kvorum.cluster.join.guest_import import (
     with_storages,
 )
 from kvorum.cluster.methods.admitting import _import_operations
-from kvorum.guests import firewall, waivers
+from kvorum.guests import checks, firewall, waivers
 
 LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent images\n"
 OWN = LOCAL + "\ndir: fast\n\tpath /mnt/fast\n\tcontent images\n"
@@ -178,3 +179,13 @@ async def test_a_joining_guest_keeps_its_needs_also_under_a_new_id() -> None:
     brought = GuestImport({"100": "", "102": ""}, identities=identities, waivers=waived)
     await store.transact(*_import_operations(store, Mock(guest_import=brought.text(), node="n2")))
     assert [waivers.read(store, vmid) for vmid in (100, 102)] == [("ha",), ("backup",)]
+
+
+async def test_a_joining_guest_keeps_its_check_also_under_a_new_id() -> None:
+    own, store, renumbered = MemoryStore("n2"), MemoryStore("n1"), {"101": "102"}
+    await own.write("nodes/n2/lxc/101.conf", "")
+    await checks.change(own, 101, lambda now: checks.Stored(checks.Check(port=80)), "root@pam")
+    identities, checked = (each(own, ["101"], renumbered) for each in (brought_identities, brought_checks))
+    brought = GuestImport({"102": ""}, identities=identities, checks=checked)
+    await store.transact(*_import_operations(store, Mock(guest_import=brought.text(), node="n2")))
+    assert checks.read(store, 102).check == checks.Check(port=80)

@@ -6,8 +6,7 @@ import asyncio
 import base64
 import gc
 import json
-from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -15,9 +14,9 @@ from unittest.mock import Mock
 
 import pytest
 from driven_clock import hurry
+from fake_agent import fake_agent, socket_server
 from fake_qemu import Qemu
 from patient_loop import fast_forward
-from stream_server import ConnectionHandler, unix_server
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.vm_config import VmConfig
@@ -36,44 +35,6 @@ from kvorum.operations.vm.methods.agent import (
 from kvorum.vm.machine import agent
 from kvorum.vm.machine.agent import AgentChannel
 from kvorum.vm.machine.power import switch_off
-
-Handler = Callable[[str, dict[str, Any]], Any]
-
-
-@asynccontextmanager
-async def socket_server(path: Path, on_connect: ConnectionHandler) -> AsyncIterator[AgentChannel]:
-    """Serves a socket with ``on_connect``, and yields a channel to it."""
-    async with unix_server(on_connect, path):
-        yield AgentChannel(path)
-
-
-@asynccontextmanager
-async def fake_agent(
-    path: Path, handle: Handler, before: bytes = b"", during: Callable[[], Awaitable[None]] | None = None
-) -> AsyncIterator[AgentChannel]:
-    """Run a fake guest agent that answers with ``handle``, and yield a channel to it.
-
-    The agent first sends the stale bytes ``before``. It awaits ``during`` before each answer.
-    """
-
-    async def on_connect(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        writer.write(before)
-        while line := await reader.readline():
-            request = json.loads(line.lstrip(b"\xff"))
-            name, arguments = request["execute"], request["arguments"]
-            if name == "guest-sync-delimited":
-                writer.write(b"\xff" + json.dumps({"return": arguments["id"]}).encode() + b"\n")
-                continue
-            if during is not None:
-                await during()
-            try:
-                answer = {"return": handle(name, arguments)}
-            except ValueError as error:
-                answer = {"error": {"class": "GenericError", "desc": str(error)}}
-            writer.write(json.dumps(answer).encode() + b"\n")
-
-    async with socket_server(path, on_connect) as channel:
-        yield channel
 
 
 async def test_an_agent_answers(tmp_path: Path) -> None:

@@ -12,6 +12,7 @@ import msgspec
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.guests.status import checks
 from kvorum.ha.status import notices
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
@@ -153,6 +154,22 @@ async def test_the_recovered_guests_of_a_node_are_reported_once_and_together() -
     await cluster.sees(1, 1, source="")
     await cluster.sees(1)
     assert cluster.texts[1].startswith("VM 100 (web) runs again\n"), "a second failure is reported too"
+
+
+async def test_the_message_about_a_recovery_waits_a_while_for_the_services() -> None:
+    cluster, starting = Recovery(), checks.Status(5432, "starting")
+    checks.publish(cluster.store, {100: starting, 101: starting})
+    await cluster.sees(1, 1, 1)
+    checks.publish(cluster.store, {100: checks.Status(5432, "passing", 1_700_000_000), 101: starting})
+    cluster.now += notices.ANSWER_S - 1
+    await cluster.sees(1, 1, 1)
+    assert not cluster.texts
+    cluster.now += 1
+    await cluster.sees(1, 1, 1)
+    answered, silent, unchecked = cluster.texts[0].splitlines()[1:]
+    assert "own disks. Its service answered again at 2023-11-1" in answered
+    assert silent.endswith("own disks. Its service has not answered yet.")
+    assert unchecked.endswith("own disks.")
 
 
 async def test_a_recovery_is_reported_if_the_node_is_back_before_the_guest_runs() -> None:

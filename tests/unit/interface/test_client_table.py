@@ -14,9 +14,10 @@ from typing import Any
 import pytest
 from api_schema import Schema, answer_faults, result_schema
 from client_table import TABLE, Type
+from fake_agent import fake_agent
 from go_types import FIELDS, type_faults
 from known_api import shape_faults
-from unit.guests.test_agent import context, fake_agent
+from unit.guests.test_agent import context
 
 from kvorum.container.lxc.cards import _interface
 from kvorum.interface import Route, Router, success, to_json

@@ -15,7 +15,8 @@ OPERATIONS = sorted(Path(__file__).parents[2].glob("shared/ledger_*.py"))
 
 WITHOUT_DATA = (
     "access", "acme", "firewall", "metrics", "notifications", "problems", "rolling", "sdn", "selftest",
-    "tasks", "cluster.methods.admitting", "cluster.methods.keys", "cluster.methods.link_changes",
+    "guest_checks", "tasks", "cluster.methods.admitting", "cluster.methods.keys",
+    "cluster.methods.link_changes",
     "cluster.methods.page_certificates", "cluster.methods.qdevice", "cluster.methods.tokens",
     "cluster.methods.votes", "cluster.methods.withdrawing", "ha.methods.fencing", "ha.methods.groups",
     "ha.methods.previews", "ha.methods.resources", "ha.methods.rules", "ha.methods.watchdogs",

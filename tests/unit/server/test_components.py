@@ -36,6 +36,7 @@ FAILOVER = {"ha", "replication", "firewall"}
 TRIGGERS = {
     RESOURCES: FAILOVER | {"protection_gaps", "verdicts"},
     config.FILE: FAILOVER | {"protection_gaps", "verdicts"},
+    "nodes/n1/lxc/100.conf": {"guest_checks"},
     "priv/heartbeat": {"heartbeat"},
     primary.path(100): FAILOVER,
     freshness.mark_path(100): FAILOVER,
@@ -177,7 +178,7 @@ def test_an_empty_pvedaemon_loads_no_unused_feature(tmp_path: Path) -> None:
         kvorum.acme kvorum.metrics kvorum.rolling kvorum.firewall kvorum.backup.restore kvorum.node.setup
         kvorum.replication.service kvorum.ha.daemons.agent kvorum.storage.kinds.esxi kvorum.access.directory
     """
-    check_modules(modules, 895, unneeded)
+    check_modules(modules, 896, unneeded)
 
 
 @pytest.mark.parametrize(

@@ -1319,6 +1319,8 @@ export interface Answers {
       "kvorum-crashed"?: number;
       "kvorum-recovered-from"?: string;
       "kvorum-ha-paused"?: number;
+      "kvorum-check"?: string;
+      "kvorum-check-state"?: "passing" | "starting" | "failing" | "failed" | "unreachable" | "idle";
     } | {
       "kvorum-maintenance"?: 0 | 1;
       "kvorum-away"?: "reboot" | "off" | "sleep";
@@ -2677,6 +2679,21 @@ export interface Answers {
   "POST /kvorum/nodes/{}/leftovers": { data: string };
   "GET /kvorum/nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
+  "DELETE /kvorum/nodes/{}/lxc/{}/check": { data: null };
+  "GET /kvorum/nodes/{}/lxc/{}/check": {
+    data: {
+      type: "port" | "command" | "none";
+      state?: "passing" | "starting" | "failing" | "failed" | "unreachable" | "idle";
+      port?: number;
+      address?: string;
+      command?: string;
+      automatic?: 0 | 1;
+      failure?: string;
+      output?: string;
+      tested?: 0 | 1;
+    };
+  };
+  "PUT /kvorum/nodes/{}/lxc/{}/check": { data: null };
   "POST /kvorum/nodes/{}/lxc/{}/convert": { data: string };
   "POST /kvorum/nodes/{}/lxc/{}/df": {
     data: Array<{
@@ -2778,6 +2795,21 @@ export interface Answers {
   "POST /kvorum/nodes/{}/network/confirm": { data: null };
   "GET /kvorum/nodes/{}/qemu": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/qemu/{}": { data: Array<{ name: string; subdir: string }> };
+  "DELETE /kvorum/nodes/{}/qemu/{}/check": { data: null };
+  "GET /kvorum/nodes/{}/qemu/{}/check": {
+    data: {
+      type: "port" | "command" | "none";
+      state?: "passing" | "starting" | "failing" | "failed" | "unreachable" | "idle";
+      port?: number;
+      address?: string;
+      command?: string;
+      automatic?: 0 | 1;
+      failure?: string;
+      output?: string;
+      tested?: 0 | 1;
+    };
+  };
+  "PUT /kvorum/nodes/{}/qemu/{}/check": { data: null };
   "POST /kvorum/nodes/{}/qemu/{}/enroll-efi-keys": { data: string };
   "GET /kvorum/nodes/{}/qemu/{}/firewall": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/qemu/{}/firewall/explain": {
@@ -4576,6 +4608,8 @@ export interface Answers {
         "kvorum-crashed"?: number;
         "kvorum-recovered-from"?: string;
         "kvorum-ha-paused"?: number;
+        "kvorum-check"?: string;
+        "kvorum-check-state"?: "passing" | "starting" | "failing" | "failed" | "unreachable" | "idle";
       } | {
         id: string;
         type: "storage";
@@ -4787,6 +4821,8 @@ export interface Events {
     "kvorum-crashed"?: number;
     "kvorum-recovered-from"?: string;
     "kvorum-ha-paused"?: number;
+    "kvorum-check"?: string;
+    "kvorum-check-state"?: "passing" | "starting" | "failing" | "failed" | "unreachable" | "idle";
   } | {
     "kvorum-maintenance"?: 0 | 1;
     "kvorum-away"?: "reboot" | "off" | "sleep";

@@ -385,6 +385,10 @@ export const deProblems: Shape<typeof enProblems> = {
       "Das Replikat von {guest} behält weniger Stände, weil der Platz auf {target} knapp wurde. Der neueste und der älteste bleiben.|Prüfen Sie, ob der Gast so viel schreiben soll. Schaffen Sie dann Platz, oder bewahren Sie weniger auf.",
     "replica-unannounced":
       "HA kann das Replikat von {guest} nicht verwenden, weil {target} mehr Replikate hat, als er melden kann.|Replizieren Sie einige VMs stattdessen auf einen anderen Knoten.",
+    "service-failed":
+      "Der Dienst in {guest} besteht seine Prüfung seit einigen Minuten nicht.|Sehen Sie im Gast nach dem Dienst. Die Übersicht des Gastes zeigt das letzte Ergebnis.",
+    "guest-file-system-full":
+      "Das Dateisystem {path} in {guest} ist zu {percent} % voll.|Löschen Sie Dateien in der VM. Oder vergrößern Sie unter Hardware ihre Disk und danach das Dateisystem.",
     "heartbeat-fails":
       "Knoten {node} kann die URL des Heartbeats nicht aufrufen.|Prüfen Sie den Überwachungsdienst, oder legen Sie eine andere URL fest.",
     "notification-undelivered":

@@ -67,11 +67,18 @@ class TestVms:
         self._intents = IntentLog(folder, Record)
         self.finisher = self._intents.finisher("test VMs", self._remove, partial(_describe, manager))
 
-    async def boot(self, vmid: int, name: str, create: Callable[[], Awaitable[None]], log: TaskLog) -> str:
+    async def boot(
+        self,
+        vmid: int,
+        name: str,
+        create: Callable[[], Awaitable[None]],
+        log: TaskLog,
+        judge: Callable[[str], Awaitable[str]] | None = None,
+    ) -> str:
         """Create a VM by calling ``create``, start the VM, and wait until it has booted.
 
-        Returns a message that says how the boot was detected. The VM is always removed afterwards, even after
-        an error.
+        Returns a message that says how the boot was detected. ``judge`` may then look at the running VM,
+        and returns the message in its place. The VM is always removed afterwards, even after an error.
         """
         with self._intents.operation(str(vmid)) as intent:
             record = Record(vmid=vmid, name=name)
@@ -79,7 +86,8 @@ class TestVms:
             try:
                 await create()
                 await self._manager.start(vmid, origin=self._origin, log_line=log.line)
-                return await wait_for_boot(self._manager, vmid)
+                booted = await wait_for_boot(self._manager, vmid)
+                return await judge(booted) if judge else booted
             finally:
                 await asyncio.shield(self._intents.finish_one(intent, record, self._remove, log.warn))
 

@@ -17,6 +17,8 @@ from kvorum.core import node_memory, task_lines
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.guest_checks import trial
+from kvorum.guests import checks
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.gate import Origin
 from kvorum.guests.vm_config import VmConfig
@@ -25,7 +27,7 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container.creation import Creation, Plan
 from kvorum.operations.destroy import Removal
 from kvorum.operations.restoring import RestoreOptions
-from kvorum.storage import Storages, backup_news
+from kvorum.storage import Storages, Volume, backup_news, prune
 
 _NAME = "restore-test"
 
@@ -42,6 +44,7 @@ class RestoreTests:
         directory: Path,
         free_memory: Callable[[], int] = node_memory.available,
     ) -> None:
+        self._manager = manager
         self._store = manager.store
         self._storages = storages
         self._restores = restores
@@ -96,7 +99,7 @@ class RestoreTests:
             self._check_memory(config)
             failed, damaged = False, None
             try:
-                text = await self._boot(config, restore, log)
+                text = await self._boot(config, restore, volume, log)
             except (BackupError, GuestError) as error:
                 failed, text = True, str(error)
                 damaged = error.piece if isinstance(error, DamagedSource) else None
@@ -119,8 +122,10 @@ class RestoreTests:
         if reason := memory_shortage(config, self._free_memory()):
             raise BackupError(f"not enough resources for a restore test: {reason}")
 
-    async def _boot(self, config: GuestConfig, restore: Callable[[], Awaitable[None]], log: TaskLog) -> str:
-        """Restore, boot and remove the test VM. Returns a message that says how the boot was detected."""
+    async def _boot(
+        self, config: GuestConfig, restore: Callable[[], Awaitable[None]], volume: VolumeId, log: TaskLog
+    ) -> str:
+        """Restore, boot, check and remove the test VM. Returns a message that says what the test has seen."""
 
         async def create() -> None:
             try:
@@ -131,4 +136,15 @@ class RestoreTests:
                     f"can't create the test {config.type.noun}, so the backup was not tested: {error}"
                 ) from error
 
-        return await self._vms.boot(config.vmid, config.name, create, log)
+        async def judge(booted: str) -> str:
+            return await trial.judge(self._manager, config.vmid, await self._checked(volume), booted)
+
+        return await self._vms.boot(config.vmid, config.name, create, log, judge)
+
+    async def _checked(self, volume: VolumeId) -> Volume | None:
+        """Returns a backup's entry if the guest with its id has a check. Raises ``StorageError``."""
+        parsed = prune.parse_backup_name(str(volume))
+        if parsed is None or checks.read(self._store, parsed[1]) is None:
+            return None
+        backups = await self._storages.content(volume.storage, parsed[1], ("backup",))
+        return next((backup for backup in backups if backup.volid == str(volume)), None)

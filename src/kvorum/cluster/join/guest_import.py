@@ -16,7 +16,7 @@ from kvorum.backup import snapshot_jobs
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.core import sections
 from kvorum.core.guest_types import named
-from kvorum.guests import firewall, waivers
+from kvorum.guests import checks, firewall, waivers
 from kvorum.storage import StorageConfig, StorageEntry, identities
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
@@ -51,6 +51,8 @@ class GuestImport:
     """The text of each guest's firewall rules, if the guest has any."""
     waivers: Mapping[str, str] = field(default_factory=dict)
     """What each guest does without, such as ``backup ha``."""
+    checks: Mapping[str, str] = field(default_factory=dict)
+    """The text of each guest's check, if the guest has one."""
 
     @property
     def configurations(self) -> dict[str, str]:
@@ -65,6 +67,7 @@ class GuestImport:
             "identities": self.identities,
             "rules": self.rules,
             "waivers": self.waivers,
+            "checks": self.checks,
         }
         return json.dumps({"storages": self.storages, **{key: dict(each) for key, each in mappings.items()}})
 
@@ -81,6 +84,7 @@ def read_import(text: str | None) -> GuestImport:
         known = {vmid: str(text) for vmid, text in dict(raw.get("identities", {})).items() if vmid in both}
         rules = {vmid: str(text) for vmid, text in dict(raw.get("rules", {})).items() if vmid in both}
         waived = {vmid: str(text) for vmid, text in dict(raw.get("waivers", {})).items() if vmid in both}
+        checked = {vmid: str(text) for vmid, text in dict(raw.get("checks", {})).items() if vmid in both}
     except (ValueError, KeyError, TypeError):
         raise ValueError(
             "is not a valid list of a node's guests; install the same version of Kvorum on both nodes"
@@ -88,7 +92,7 @@ def read_import(text: str | None) -> GuestImport:
     for vmid, configuration in (*guests.items(), *containers.items()):
         if not _VMID.fullmatch(vmid) or not isinstance(configuration, str):
             raise ValueError(f"the entry '{vmid}' is not a VM id with a configuration")
-    return GuestImport(guests, storages, known, containers, rules, waived)
+    return GuestImport(guests, storages, known, containers, rules, waived, checked)
 
 
 def brought_identities(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
@@ -107,6 +111,12 @@ def brought_waivers(store: Store, vmids: Iterable[str], renumbered: Mapping[str,
     """Returns ``GuestImport.waivers``."""
     found = {renumbered.get(vmid, vmid): waivers.read(store, int(vmid)) for vmid in vmids}
     return {vmid: " ".join(waived) for vmid, waived in found.items() if waived}
+
+
+def brought_checks(store: Store, vmids: Iterable[str], renumbered: Mapping[str, str]) -> dict[str, str]:
+    """Returns ``GuestImport.checks``."""
+    found = {renumbered.get(vmid, vmid): checks.read(store, int(vmid)) for vmid in vmids}
+    return {vmid: checks.render(stored, "") for vmid, stored in found.items() if stored}
 
 
 def clashes(imported: GuestImport, taken: Mapping[str, str], node: str) -> list[str]:

@@ -26,7 +26,7 @@ from kvorum.core import clock
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.reconciler import until
-from kvorum.guests import firewall, waivers
+from kvorum.guests import checks, firewall, waivers
 from kvorum.interface import Context, RootOnly, method
 from kvorum.storage import identities
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
@@ -143,9 +143,11 @@ def _import_operations(store: Store, request: Admission) -> tuple[list[Operation
     operations += [Write.of(identities.path(int(vmid)), each) for vmid, each in imported.identities.items()]
     for vmid in imported.configurations:
         operations += firewall.giving(store, vmid, imported.rules.get(vmid, ""))
-    for vmid, waived in imported.waivers.items():
         token = imported.identities.get(vmid, identities.ORIGINAL).partition("\n")[0]
-        operations.append(waivers.giving(int(vmid), token, waived.split()))
+        if waived := imported.waivers.get(vmid):
+            operations.append(waivers.giving(int(vmid), token, waived.split()))
+        if check := checks.parse(imported.checks.get(vmid, "")):
+            operations.append(checks.giving(int(vmid), token, check))
     if file is None or text != file.text:
         operations.append(Write.of("storage.cfg", text))
     return operations, [Expect.as_read("storage.cfg", file)]

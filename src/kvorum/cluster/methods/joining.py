@@ -18,6 +18,7 @@ from kvorum.cluster.join.admission import (
 from kvorum.cluster.join.create_join import Cluster, check_no_cluster_change, create, join
 from kvorum.cluster.join.guest_import import (
     GuestImport,
+    brought_checks,
     brought_identities,
     brought_rules,
     brought_waivers,
@@ -143,8 +144,15 @@ async def join_cluster(ctx: Context, p: Join) -> Work:
         identities = brought_identities(ctx.store, guests, renumbering.vmids)
         rules = brought_rules(ctx.store, guests, renumbering.vmids)
         waived = brought_waivers(ctx.store, guests, renumbering.vmids)
+        checked = brought_checks(ctx.store, guests, renumbering.vmids)
         form["brought"] = GuestImport(
-            renumbering.of_guests(vms), storages, identities, renumbering.of_guests(containers), rules, waived
+            renumbering.of_guests(vms),
+            storages,
+            identities,
+            renumbering.of_guests(containers),
+            rules,
+            waived,
+            checked,
         ).text()
     if secret is None:
         form["withdrawal"] = new_secret()

@@ -50,6 +50,8 @@ class Record(msgspec.Struct, frozen=True, kw_only=True):
     """The image's ``Entrypoint`` without its ``Cmd``. ``None`` if the record lacks it."""
     is_implied: bool = False
     """Whether the configuration lacks the image's entry point and variables, so that all are the user's."""
+    health_command: tuple[str, ...] = ()
+    """See ``oci.Process.health_command``."""
 
     @property
     def label(self) -> str:
@@ -82,6 +84,7 @@ def of_image(image: oci.Image, passwd: str, group: str) -> Record:
         volumes=volumes,
         ports=tuple(port[:16] for port in image.process.ports[:_MAX_PORTS]),
         program=shlex.join(image.process.entrypoint or ()),
+        health_command=image.process.health_command,
     )
 
 

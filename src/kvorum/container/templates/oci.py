@@ -33,6 +33,7 @@ _MEMBER = re.compile(
 )
 _ARCHITECTURES = {"386": "i386", "arm": "armhf"}
 _MAX_GROUPS = 64
+_MAX_HEALTH_COMMAND = 4096
 
 
 class _Descriptor(msgspec.Struct):
@@ -59,6 +60,16 @@ class Process(msgspec.Struct, rename="pascal", frozen=True):
     stop_signal: str | None = None
     volumes: dict[str, Any] | None = None
     exposed_ports: Any = None
+    healthcheck: Any = None
+
+    @property
+    def health_command(self) -> tuple[str, ...]:
+        """The command of Docker's ``HEALTHCHECK``. It is empty if the image has none that can be used."""
+        test = self.healthcheck.get("Test") if isinstance(self.healthcheck, dict) else None
+        if not (isinstance(test, list) and all(isinstance(word, str) and "\0" not in word for word in test)):
+            return ()
+        before = {"CMD": (), "CMD-SHELL": ("/bin/sh", "-c")}.get(test[0]) if len(test) > 1 else None
+        return () if before is None or len(" ".join(test)) > _MAX_HEALTH_COMMAND else (*before, *test[1:])
 
     @property
     def ports(self) -> list[str]:

@@ -7,6 +7,7 @@ from dataclasses import dataclass
 from functools import partial
 
 from kvorum.core.memo import Memo
+from kvorum.guests.status import checks
 from kvorum.guests.status.labels import configured_labels
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.manager.status_file import FILE, parse_status
@@ -20,6 +21,8 @@ FLAP_S = 10.0
 """How long the message about a fencing waits for its effect. A node that returns first has lost nothing."""
 GATHER_S = 60.0
 """How long the message about a node's guests waits for the next of them to start, or to fail."""
+ANSWER_S = 120.0
+"""How long that message waits for the check of a guest that runs."""
 BLIND_S = 120.0
 """After a longer pause between two looks, another node has been the one that reports."""
 _COMING = frozenset({State.STARTED, State.REQUEST_START, State.REQUEST_START_BALANCE, *MOVING})
@@ -69,6 +72,7 @@ def register(conditions: Conditions, store: Store) -> None:
         recovered,
         recoveries.event,
         lambda key: key.partition(" ")[0],
+        on=[store.on_files(FILE), store.on_published(checks.KEY)],
         while_=lambda: store.read(FILE),
         gathers=recoveries.is_gathering,
     )
@@ -190,6 +194,13 @@ class _Recoveries:
         since = {key: each.runs_since for key, each in self._awaited.items() if each.runs_since is not None}
         delayed = {each.source for key, each in self._awaited.items() if key not in since}
         delayed &= {self._awaited[key].source for key, time in since.items() if abs(now - time) < GATHER_S}
+        delayed |= {
+            self._awaited[key].source
+            for key, time in since.items()
+            if abs(now - time) < ANSWER_S
+            and (check := self._check(self._awaited[key]))
+            and not check.answered
+        }
         due = {key for key in since if self._awaited[key].source not in delayed}
         return due | (reported & recorded.keys())
 
@@ -212,13 +223,19 @@ class _Recoveries:
         elif status.node == recovery.source and not status.running:  # the failover was undone
             recovery.lost_s = None
 
+    def _check(self, recovery: _Recovery) -> checks.Status | None:
+        return checks.read(self._store, recovery.node, vmid_of(recovery.sid))
+
     def _row(self, recovery: _Recovery) -> dict[str, object]:
+        check = self._check(recovery)
         return {
             "vmid": vmid_of(recovery.sid),
             "guest": named(self._store, recovery.node, recovery.sid),
             "node": recovery.node,
             "from-replica": recovery.lost_s is not None,
             "lost": recovery.lost_s or 0,
+            "checked": check is not None,
+            "answered": check.answered if check else 0,
         }
 
 

@@ -8,9 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import ipaddress
-import itertools
-import struct
 from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -18,6 +15,7 @@ from typing import Any
 
 from kvorum.container import image_roots, inside
 from kvorum.container.from_template import FromTemplate, may_imply
+from kvorum.container.lxc.ports import listening_ports
 from kvorum.container.running import RunningContainer
 from kvorum.container.templates import application, oci
 from kvorum.container.templates.application import Folder, Port
@@ -45,8 +43,6 @@ from kvorum.store import Store
 
 _FORWARDS = "/kvorum/cluster/forwards"
 _LOOK_S = 0.2
-_LISTENING = "0A"
-"""The state of a listening socket in /proc/net/tcp (proc_net(5))."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -210,25 +206,6 @@ async def _watch(manager: GuestManager, vmid: int, ports: Sequence[Port], log: T
 
     with contextlib.suppress(TimeoutError):
         await until(is_decided, on=[manager.changes], every_s=_LOOK_S, within_s=image_change.WATCH_S)
-
-
-def listening_ports(pid: int) -> set[int]:
-    """Returns the TCP ports that others can reach in a process's network namespace. This call blocks.
-
-    A loopback address doesn't count, because databases listen there while they create their first data.
-    """
-    ports = set()
-    for table in ("tcp", "tcp6"):
-        with contextlib.suppress(OSError), Path(f"/proc/{pid}/net/{table}").open() as lines:
-            for _, local, _, state, *_ in map(str.split, itertools.islice(lines, 1, None)):
-                if state != _LISTENING:
-                    break  # the kernel lists the listening sockets first
-                words, _, port = local.partition(":")
-                numbers = struct.iter_unpack(">I", bytes.fromhex(words))  # each was in the host's byte order
-                host = ipaddress.ip_address(b"".join(struct.pack("=I", *each) for each in numbers))
-                if not (getattr(host, "ipv4_mapped", None) or host).is_loopback:
-                    ports.add(int(port, 16))
-    return ports
 
 
 async def _address(manager: GuestManager, vmid: int) -> str:
