@@ -66,7 +66,7 @@ def write_backup(parameters: Parameters, run: Callable[[Parameters], int]) -> in
             return status
         archive = min((*Path(folder).glob("*.vma*"), *Path(folder).glob("*.tar*")), default=None)
         if archive is None:
-            raise CommandFailure(f"no backup of VM {vmids[0]} was made; run vzdump on the VM's node")
+            raise CommandFailure(f"no backup of VM {vmids[0]} was made; --stdout works only on its node")
         with archive.open("rb") as file:
             shutil.copyfileobj(file, sys.stdout.buffer, 1 << 20)
         sys.stdout.flush()

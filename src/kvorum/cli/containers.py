@@ -1,6 +1,7 @@
 """``pct exec``, ``pct enter`` and ``pct console``. Each replaces this process with one of LXC's programs.
 
-So input, output, signals and the exit code pass unchanged, and a session outlives pvedaemon.
+So input, output, signals and the exit code pass unchanged, and a session outlives pvedaemon. For a
+container on another node, that node's pvedaemon runs the program (see the module ``attach``).
 ``pct logs`` is here too, and asks the API.
 """
 
@@ -18,7 +19,7 @@ from collections.abc import Sequence
 from typing import Any, NoReturn
 
 from kvorum.cli.client import Client, quote
-from kvorum.cli.failures import CommandFailure, DaemonSilent, UsageFailure
+from kvorum.cli.failures import CommandFailure, DaemonSilent, Ended, UsageFailure
 from kvorum.cli.main import local_node
 from kvorum.core import lxc_commands
 from kvorum.core.ids import Upid
@@ -44,11 +45,14 @@ def with_dashes(words: list[str]) -> list[str]:
     return words
 
 
-def execute(vmid: str, extra_args: Sequence[str], keep_env: str = "1") -> NoReturn:
+def execute(node: str, vmid: str, extra_args: Sequence[str], keep_env: str = "1") -> NoReturn:
     """Run a command in a container. Raises ``CommandFailure`` if the container does not run."""
     if "PATH" in os.environ:
         os.environ["PATH"] = with_root_folders(os.environ["PATH"])
-    _become(lxc_commands.attach(_running(vmid), extra_args, keep_environment=keep_env != "0"))
+    number = _running(node, vmid)
+    if node != local_node():
+        _attach(node, number, {"command": list(extra_args), "keep_environment": keep_env != "0"})
+    _become(lxc_commands.attach(number, extra_args, keep_environment=keep_env != "0"))
 
 
 def with_root_folders(path: str) -> str:
@@ -56,23 +60,26 @@ def with_root_folders(path: str) -> str:
     return ":".join([path, *(each for each in ("/sbin", "/bin") if each not in path.split(":"))])
 
 
-def enter(vmid: str, keep_env: str = "1") -> NoReturn:
+def enter(node: str, vmid: str, keep_env: str = "1") -> NoReturn:
     """Start root's shell in a container. Raises like ``execute``."""
-    execute(vmid, (), keep_env)
+    execute(node, vmid, (), keep_env)
 
 
-def console(vmid: str, escape: str = "^a") -> NoReturn:
+def console(node: str, vmid: str, escape: str = "^a") -> NoReturn:
     """Open a container's console. Raises like ``execute``."""
     if not re.fullmatch(r"\^?[a-z]", escape.lower()):
         raise UsageFailure(f"400 escape: '{escape}' is not a control character; write for example ^a")
-    number = _running(vmid)
-    _become(lxc_commands.console(number, str(_get(number, "config").get("cmode", "tty")), escape.lower()))
+    number = _running(node, vmid)
+    cmode = str(_get(node, number, "config").get("cmode", "tty"))
+    if node != local_node():
+        _attach(node, number, {"cmode": cmode, "escape": escape.lower()})
+    _become(lxc_commands.console(number, cmode, escape.lower()))
 
 
-def logs(vmid: str, follow: str = "0", lines: str = "") -> str:
+def logs(node: str, vmid: str, follow: str = "0", lines: str = "") -> str:
     """Print a container's output. Raises ``CommandFailure``."""
     client = Client(node_paths().daemon_socket)
-    path = f"/kvorum/nodes/{quote(local_node())}/lxc/{_number(vmid)}/log"
+    path = f"/kvorum/nodes/{quote(node)}/lxc/{_number(vmid)}/log"
     parameters, last = {"lines": lines} if lines else {}, "\n"
     while isinstance(answer := client.call("GET", path, parameters), dict):
         if answer["gap"]:
@@ -110,15 +117,15 @@ def _number(vmid: str) -> int:
     return int(vmid)
 
 
-def _running(vmid: str) -> int:
-    """Returns the id of a container that runs here and is not paused. Raises ``CommandFailure``."""
+def _running(node: str, vmid: str) -> int:
+    """Returns the id of a container that runs and is not paused. Raises ``CommandFailure``."""
     number = _number(vmid)
     if os.geteuid() != 0:
         raise CommandFailure("only root can enter a container; run the command with sudo")
     try:
-        status = _get(number, "status/current")
+        status = _get(node, number, "status/current")
     except DaemonSilent:
-        if (lxc_commands.LXC_FOLDER / str(number) / "config").exists():
+        if node == local_node() and (lxc_commands.LXC_FOLDER / str(number) / "config").exists():
             return number
         raise
     if status.get("status") != "running":
@@ -131,9 +138,18 @@ def _running(vmid: str) -> int:
     return number
 
 
-def _get(vmid: int, path: str) -> dict[str, object]:
-    answer = Client(node_paths().daemon_socket).call("GET", f"/nodes/{quote(local_node())}/lxc/{vmid}/{path}")
+def _get(node: str, vmid: int, path: str) -> dict[str, object]:
+    answer = Client(node_paths().daemon_socket).call("GET", f"/nodes/{quote(node)}/lxc/{vmid}/{path}")
     return answer if isinstance(answer, dict) else {}
+
+
+def _attach(node: str, vmid: int, request: dict[str, object]) -> NoReturn:
+    from kvorum.cli.attach import attach
+
+    request["environment"] = dict(os.environ)
+    with contextlib.suppress(OSError):  # the folder was deleted
+        request["folder"] = os.getcwd()  # noqa: PTH109
+    raise Ended(attach(Client(node_paths().daemon_socket), node, vmid, request))
 
 
 def _leave_terminal() -> None:
@@ -151,6 +167,6 @@ def _become(command: Sequence[str]) -> NoReturn:
     for ignored_by_python in (signal.SIGPIPE, signal.SIGXFSZ):
         signal.signal(ignored_by_python, signal.SIG_DFL)
     try:
-        os.execv(f"/usr/bin/{command[0]}", list(command))  # noqa: S606
+        os.execv(f"{lxc_commands.PROGRAMS}/{command[0]}", list(command))  # noqa: S606
     except OSError as error:
         raise CommandFailure(f"can't run {command[0]}: {error.strerror}; install the package lxc") from None

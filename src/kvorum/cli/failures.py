@@ -47,6 +47,13 @@ class CallRefused(CommandFailure):
         super().__init__("\n".join(lines))
 
 
+class Ended(Exception):
+    """Ends a command without a message, with the exit status of the program that it has run."""
+
+    def __init__(self, status: int) -> None:
+        self.status = status
+
+
 def did_you_mean(word: str, choices: Iterable[str], prefix: str = "--") -> str:
     """Returns a hint such as ``; did you mean --memory?``. The hint is empty if no choice is similar."""
     from difflib import get_close_matches

@@ -42,6 +42,7 @@ def follow(
     done: str = "done",
     log_stream: TextIO | None = None,
     sleep: Callable[[float], None] = time.sleep,
+    on_interrupt: Callable[[], None] = lambda: None,
 ) -> int:
     """Print a task's log until the task ends, and return the exit status.
 
@@ -60,6 +61,7 @@ def follow(
         try:
             status = follower.run()
         except KeyboardInterrupt:
+            on_interrupt()
             try:
                 screen.stopping()
                 follower.stop()

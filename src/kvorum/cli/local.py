@@ -26,7 +26,7 @@ class LocalCommand(NamedTuple):
     """The command's parameters, in the format of ``commands.json``."""
 
 
-_CONTAINER = {"type": "integer", "required": True, "description": "The id of a container on this node."}
+_CONTAINER = {"type": "integer", "required": True, "description": "The container's id or name."}
 _KEEP_ENV = {"type": "boolean", "default": 1, "description": "Pass your environment variables on."}
 LOCAL: tuple[LocalCommand, ...] = (
     LocalCommand(
@@ -154,7 +154,7 @@ LOCAL: tuple[LocalCommand, ...] = (
         "kvorum.cli.monitor:talk",
         ("vmid", "command..."),
         {
-            "vmid": {"type": "integer", "required": True, "description": "The VMID of a VM on this node."},
+            "vmid": {"type": "integer", "required": True, "description": "The VM's id or name."},
             "command": {
                 "description": (
                     "The monitor command, such as 'info block'. Without it, each line of standard input is "
@@ -165,11 +165,11 @@ LOCAL: tuple[LocalCommand, ...] = (
     ),
     LocalCommand(
         "qm wait",
-        "Wait until a VM no longer runs on this node. This does not stop the VM.",
+        "Wait until a VM no longer runs on its node. This does not stop the VM.",
         "kvorum.cli.wait:until_stopped",
         ("vmid",),
         {
-            "vmid": {"type": "integer", "required": True, "description": "The VMID of a VM on this node."},
+            "vmid": {"type": "integer", "required": True, "description": "The VM's id or name."},
             "timeout": {
                 "type": "integer",
                 "description": "Fail if the VM still runs after this many seconds. Default: no limit.",

@@ -18,10 +18,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import TextIO
 
-from kvorum.cli import local, own_options, small_programs, usage
-from kvorum.cli.arguments import PASSWORDS, PROMPT, Presentation, parse
+from kvorum.cli import guest_node, local, own_options, small_programs, usage
+from kvorum.cli.arguments import PASSWORDS, PROMPT, ParsedArguments, Presentation, parse
 from kvorum.cli.client import Client, quote
-from kvorum.cli.failures import CommandFailure, UsageFailure, did_you_mean
+from kvorum.cli.failures import CallRefused, CommandFailure, Ended, UsageFailure, did_you_mean
 from kvorum.cli.file_parameters import resolve_files
 from kvorum.cli.table import Entry, MethodEntry, Table
 from kvorum.core.errors import KvorumError
@@ -46,6 +46,8 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None, parent: str
             usage.as_typed(_usage_after(program, failure.command), program, parent), file=sys.stderr, end=""
         )
         return failure.exit_status
+    except Ended as end:
+        return end.status
     except CommandFailure as failure:
         print(failure, file=sys.stderr)
         return failure.exit_status
@@ -106,6 +108,7 @@ class _Run:
         self._program = program
         self._words = words
         self.started_task = False
+        self.was_interrupted = False
 
     def run(self) -> int:
         words = self._words
@@ -167,11 +170,29 @@ class _Run:
         if {"--help", "-h", "-help"} & set(before_dashes):
             self._print_usage(usage.command_help(entry))
             return 0
-        parsed = parse(entry, rest, {"node": local_node()})
+        parsed = parse(entry, rest, {"node": guest_node.NOT_GIVEN})
+        if entry.method.verb != local.VERB:
+            parsed.parameters = resolve_files(self._program, parsed.parameters)
+        client = Client(node_paths().daemon_socket)
+        requests = guest_node.requests(client, entry, parsed.parameters, local_node())
+        status = 0
+        for parsed.parameters in requests:
+            try:
+                status = self._request(table, entry, parsed) or status
+            except CallRefused as refusal:
+                if len(requests) == 1:
+                    raise
+                print(refusal, file=sys.stderr)  # the other nodes still make their backups
+                status = refusal.exit_status
+            if self.was_interrupted:
+                break
+        return status
+
+    def _request(self, table: Table, entry: Entry, parsed: ParsedArguments) -> int:
+        """Run a command on the node that its parameters name."""
         if entry.method.verb == local.VERB:
             print(local.text(entry.method.path, parsed.parameters), end="")
             return 0
-        parsed.parameters = resolve_files(self._program, parsed.parameters)
         for name in (name for name in PASSWORDS if parsed.parameters.get(name) == PROMPT):
             from kvorum.cli.ask import typed_password
 
@@ -287,6 +308,7 @@ class _Run:
                     quiet=presentation.quiet,
                     verbose=presentation.verbose,
                     log_stream=log_stream,
+                    on_interrupt=lambda: setattr(self, "was_interrupted", True),
                 )
                 if status == FAILED and self._program == "pct":
                     from kvorum.cli.containers import quote_crash

@@ -6,14 +6,13 @@ import sys
 
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CallRefused, UsageFailure
-from kvorum.cli.main import local_node
 from kvorum.core.paths import node_paths
 
 _LEAVE = frozenset(("quit", "q", "exit"))
 """The commands that end ``qm monitor``. They are not sent to QEMU, where ``quit`` would stop the guest."""
 
 
-def talk(vmid: str, command: str = "") -> str:
+def talk(node: str, vmid: str, command: str = "") -> str:
     """Run a command in QEMU's human monitor, and return its output.
 
     Without ``command``, run each line of standard input and print the answers, until EOF or ``quit``. Raises
@@ -22,7 +21,7 @@ def talk(vmid: str, command: str = "") -> str:
     if not vmid.isdigit():
         raise UsageFailure(f"400 Parameter verification failed.\nvmid: '{vmid}' is not a whole number")
     client = Client(node_paths().daemon_socket)
-    path = f"/nodes/{quote(local_node())}/qemu/{vmid}"
+    path = f"/nodes/{quote(node)}/qemu/{vmid}"
     if command:
         return str(client.call("POST", f"{path}/monitor", {"command": command}))
     prompt = ""

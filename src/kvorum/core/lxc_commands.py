@@ -7,6 +7,7 @@ from pathlib import Path
 
 LXC_FOLDER = Path("/var/lib/lxc")
 """Has a folder for each running container, where LXC's programs find it by its id."""
+PROGRAMS = "/usr/bin"
 NO_ESCAPE = "-1"
 
 

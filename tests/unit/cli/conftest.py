@@ -13,8 +13,10 @@ from urllib.parse import parse_qsl, urlsplit
 
 import pytest
 
+from kvorum.cli.main import local_node
 from kvorum.cli.table import Table
 
+LOCATE = "/kvorum/cluster/locate"
 RAW = {
     "methods": {
         "GET /nodes/{node}/qemu": {
@@ -110,6 +112,10 @@ def api(tmp_path: Path) -> Iterator[Api]:
             url = urlsplit(self.path)
             text = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode() or url.query
             path = url.path.removeprefix("/api2/json")
+            if path == LOCATE and f"GET {path}" not in api.answers:  # each guest is on this node
+                body = json.dumps({"data": {"vmid": dict(parse_qsl(text))["guest"], "node": local_node()}})
+                self.wfile.write(f"HTTP/1.1 200 OK\r\n\r\n{body}".encode())
+                return
             api.requests.append((self.command, path, parse_qsl(text, keep_blank_values=True)))
             answers = api.answers.get(f"{self.command} {path}", [api.default_answer])
             status, body = answers.pop(0) if len(answers) > 1 else answers[0]

@@ -16,7 +16,7 @@ from pathlib import Path
 import pytest
 from aiohttp import WSCloseCode, web
 
-from kvorum.cli.main import main
+from kvorum.cli.main import local_node, main
 
 BIG = bytes(range(256)) * 1200 + b"that is all"
 """A message that is too large for a websocket frame with a short header."""
@@ -52,6 +52,7 @@ class Daemon:
         app.router.add_post(f"{base}/vncproxy", self._offer)
         app.router.add_get(f"{base}/vncwebsocket", self._socket)
         app.router.add_get(f"{base}/status/current", self._status)
+        app.router.add_get("/api2/json/kvorum/cluster/locate", self._locate)
         runner = web.AppRunner(app, shutdown_timeout=1)
         await runner.setup()
         await web.UnixSite(runner, str(self.path)).start()
@@ -62,6 +63,9 @@ class Daemon:
     async def _offer(self, request: web.Request) -> web.Response:
         offer = {"port": 5900, "ticket": "PVEVNC:1::abc+/=", "user": "root@pam", "upid": "UPID:"}
         return web.json_response({"data": offer})
+
+    async def _locate(self, request: web.Request) -> web.Response:
+        return web.json_response({"data": {"vmid": request.query["guest"], "node": local_node()}})
 
     async def _status(self, request: web.Request) -> web.Response:
         return web.json_response({"data": self.status})

@@ -70,6 +70,7 @@ _PRINTERS = {
     "pvecm upgrade status": "cluster_update:status",
     "pvecm upgrade pause": "cluster_update:outcome",
     "pvecm upgrade cancel": "cluster_update:outcome",
+    "pvecm guests": "protection:guests",
     "pvecm protection": "protection:listing",
     "pvecm selftest-report": "plain:text_field",
     "pvecm delnode": "plain:nothing",

@@ -286,9 +286,9 @@ if sys.argv[1] == "False" and os.fork():
     os.wait()
     os._exit(0)
 look = f"(: </dev/tty) 2>/dev/null && echo terminal; test -e /proc/$$/fd/{terminal} && echo file; echo ran"
-containers._running = int
+containers._running = lambda node, vmid: int(vmid)
 containers.lxc_commands.attach = lambda *_, **__: ["env", "sh", "-c", look]
-containers.execute("100", [])
+containers.execute(containers.local_node(), "100", [])
 """
     command = [sys.executable, "-c", script, str(leads_the_session)]
     done = subprocess.run(command, input="", capture_output=True, text=True, start_new_session=True)

@@ -3,17 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import json
+import os
 
+import msgspec
 from pydantic import Field
 
 from kvorum.container import console_log
 from kvorum.container.lxc.compiler import why_no_log
 from kvorum.core import lxc_commands
 from kvorum.core.guest_errors import GuestError
-from kvorum.interface import Boolean, Context, Privilege, WebSocket, WebSocketHandler, Where, method
+from kvorum.interface import Boolean, Context, Privilege, RootOnly, WebSocket, WebSocketHandler, Where, method
 from kvorum.lifecycle.container_runner import ContainerRunner
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.parameters import ContainerPath
+from kvorum.tasks.attached import run_attached
 from kvorum.tasks.consoles import (
     ConsoleOffer,
     ConsoleSettings,
@@ -63,6 +67,45 @@ async def terminal(ctx: Context, p: TerminalParameters) -> ConsoleOffer:
         return "" if guest.pid == pid else f"{config.label} has ended or rebooted"
 
     return offer(ctx, ConsoleSettings(f"/vms/{p.vmid}", relay, id=str(p.vmid)))
+
+
+class _Request(msgspec.Struct):
+    """What ``pct`` wants to run. It comes over the websocket, because its values may be secrets."""
+
+    environment: dict[str, str]
+    size: tuple[int, int] | None
+    folder: str = "/"
+    command: list[str] = []
+    keep_environment: bool = False
+    cmode: str = ""
+    """Asks for the console instead of a command."""
+    escape: str = lxc_commands.NO_ESCAPE
+
+
+@method("POST", f"/kvorum{_BASE}/attach", permission=RootOnly(), where=Where.NODE, protected=True)
+async def attach(ctx: Context, p: ContainerPath) -> ConsoleOffer:
+    """Let 'pct exec', 'pct enter' or 'pct console' on another node into a running container."""
+    ctx.service(GuestManager).gate.check_not_paused(p.vmid)
+    ctx.service(ContainerRunner).require(p.vmid)
+
+    async def relay(socket: WebSocket) -> str:
+        try:
+            # msgspec's own parser refuses the escapes that stand for bytes outside of UTF-8.
+            request = msgspec.convert(json.loads(await socket.receive() or b""), _Request)
+        except ValueError:
+            raise GuestError("the client has sent no valid request") from None
+        if request.cmode:
+            program, *words = lxc_commands.console(p.vmid, request.cmode, request.escape)
+        else:
+            keep = request.keep_environment
+            program, *words = lxc_commands.attach(p.vmid, request.command, keep_environment=keep)
+        # LXC starts the command in the caller's folder, if the container has one with that path.
+        folder = request.folder if await asyncio.to_thread(os.path.isdir, request.folder) else "/"
+        command = [f"{lxc_commands.PROGRAMS}/{program}", *words]
+        await run_attached(socket, command, request.environment, folder, request.size)
+        return ""
+
+    return offer(ctx, ConsoleSettings(f"/vms/{p.vmid}", relay, id=str(p.vmid), handshake=False))
 
 
 @method("GET", f"{_BASE}/vncwebsocket", permission=_CONSOLE, where=Where.NODE, protected=True, websocket=True)
