@@ -8,6 +8,7 @@ from three_nodes import ThreeNodes, until
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.protection import guests
 from kvorum.core.errors import KvorumError
+from kvorum.guests.status import checks
 from kvorum.guests.status.statistics import read_records
 from kvorum.store import Rename
 
@@ -58,12 +59,14 @@ async def test_one_list_has_the_guests_of_all_nodes(three_nodes: ThreeNodes) -> 
     await until(
         lambda: any(each.status == "running" for each in read_records(cluster["n1"].store).get("n2", ()))
     )
+    for node, vmid in (("n2", 100), ("n3", 200)):
+        checks.publish(cluster[node].store, {vmid: checks.Status(5432, "failed")})
     cluster.set_online("n3", False)
     lines = guests(await cluster.call("GET", "/kvorum/cluster/guests"), Presentation()).splitlines()
     assert [line.split() for line in lines] == [
-        ["VMID", "Type", "Name", "Node", "Status", "Address", "Protection"],
-        ["100", "VM", "db", "n2", "running", "-", "gap"],
-        ["200", "CT", "web", "n3", "unknown", "-", "broken"],
+        ["VMID", "Type", "Name", "Node", "Status", "Address", "Check", "Protection"],
+        ["100", "VM", "db", "n2", "running", "-", "failed", "gap"],
+        ["200", "CT", "web", "n3", "unknown", "-", "-", "broken"],
     ]
     await cluster.call("POST", "/access/users", {"userid": "anna@pve"})
     assert await cluster.call("GET", "/kvorum/cluster/guests", user="anna@pve") == []

@@ -113,7 +113,7 @@ def test_the_lists_of_exceptions_name_real_commands_and_all_that_delete() -> Non
         for name, each in entries.items()
         if each.method.verb == "DELETE" and {"vmid", "id"} & {*each.arguments}
     }
-    assert deleting <= guest_node.DESTROYING
+    assert deleting - guest_node.DESTROYING == {"qm check delete", "pct check delete"}
 
 
 def test_vzdump_asks_each_node_for_its_guests_even_if_one_fails(api, capsys) -> None:

@@ -1672,6 +1672,18 @@ export interface Answers {
       }>;
     }>;
   };
+  "GET /kvorum/cluster/guests": {
+    data: Array<{
+      vmid: number;
+      type: "qemu" | "lxc";
+      name: string;
+      node: string;
+      status: string;
+      address?: string;
+      check?: "passing" | "starting" | "failing" | "failed" | "unreachable" | "idle";
+      protection?: "fine" | "note" | "unknown" | "gap" | "broken";
+    }>;
+  };
   "GET /kvorum/cluster/ha": { data: Array<{ name: string; subdir: string }> };
   "POST /kvorum/cluster/ha/fence-confirm": { data: null };
   "DELETE /kvorum/cluster/ha/fence-devices/{}": { data: null };
@@ -1771,6 +1783,7 @@ export interface Answers {
   "POST /kvorum/cluster/links": { data: string };
   "PUT /kvorum/cluster/links": { data: string };
   "DELETE /kvorum/cluster/links/{}": { data: string };
+  "GET /kvorum/cluster/locate": { data: { vmid: number; node: string } };
   "GET /kvorum/cluster/metrics": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/cluster/metrics/status": {
     data: Array<{
@@ -2679,6 +2692,7 @@ export interface Answers {
   "POST /kvorum/nodes/{}/leftovers": { data: string };
   "GET /kvorum/nodes/{}/lxc": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/nodes/{}/lxc/{}": { data: Array<{ name: string; subdir: string }> };
+  "POST /kvorum/nodes/{}/lxc/{}/attach": { data: { port: number; ticket: string; upid: string; user: string } };
   "DELETE /kvorum/nodes/{}/lxc/{}/check": { data: null };
   "GET /kvorum/nodes/{}/lxc/{}/check": {
     data: {

@@ -23,7 +23,7 @@ def listing(value: object, presentation: Presentation) -> str:
 
 def guests(value: Any, presentation: Presentation) -> str:
     """Returns a line for each guest."""
-    keys = ("name", "node", "status", "address", "protection")
+    keys = ("name", "node", "status", "address", "check", "protection")
     rows = [
         [str(row["vmid"]), "CT" if row["type"] == "lxc" else "VM", *(row.get(key) or "-" for key in keys)]
         for row in value

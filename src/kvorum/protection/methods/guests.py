@@ -7,6 +7,7 @@ from typing import NotRequired, TypedDict
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core.guest_types import ApiName, GuestType
 from kvorum.guests.registry import owners
+from kvorum.guests.status import checks
 from kvorum.guests.status.labels import configured_labels
 from kvorum.guests.status.statistics import read_records
 from kvorum.interface import Command, Context, LoggedIn, NoParameters, method
@@ -25,6 +26,7 @@ class GuestLine(TypedDict):
     status: str
     """``running``, ``paused``, ``stopped`` or ``template``. It is ``unknown`` if the node is offline."""
     address: NotRequired[str]
+    check: NotRequired[checks.State]
     protection: NotRequired[Level]
     """The verdict of 'pvecm protection'. A guest that exists only for a test has none."""
 
@@ -41,6 +43,7 @@ async def list_guests(ctx: Context, p: NoParameters) -> list[GuestLine]:
     paths = store.guests()
     nodes = {vmid: node for vmid, node in owners(paths).items() if is_allowed(f"/vms/{vmid}", "VM.Audit")}
     addresses, statuses = await of_guests(ctx, nodes), _statuses(ctx)
+    checked = {node: checks.decode(data) for node, data in store.published(checks.KEY).items()}
     lines = []
     for vmid, node in nodes.items():
         line = GuestLine(
@@ -52,6 +55,8 @@ async def list_guests(ctx: Context, p: NoParameters) -> list[GuestLine]:
         )
         if addresses.get(vmid):
             line["address"] = addresses[vmid][0]
+        if line["status"] != "unknown" and (check := checked.get(node, {}).get(vmid)):
+            line["check"] = check.state
         if vmid in verdicts:
             line["protection"] = verdicts[vmid].level
         lines.append(line)
