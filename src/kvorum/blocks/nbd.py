@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvorum.blocks.block_set import BLOCK_BYTES
-from kvorum.blocks.nbd_handshake import ALLOCATION, Refused, open_export
+from kvorum.blocks.nbd_handshake import ALLOCATION, REQUEST_MAGIC, Refused, goodbye, open_export
 from kvorum.core.guest_errors import GuestError
 
 CHUNK_BYTES = 128 << 10
@@ -54,8 +54,8 @@ makes 64 KiB if the whole range consists of 4 KiB extents.
 _ONE_EXTENT_BYTES = 2 << 30
 """The range of a block status request that asks only for the first extent."""
 
-_REQUEST_MAGIC, _SIMPLE_MAGIC, _CHUNK_MAGIC = 0x25609513, 0x67446698, 0x668E33EF
-_READ, _WRITE, _DISCONNECT, _FLUSH, _TRIM, _WRITE_ZEROES, _BLOCK_STATUS = 0, 1, 2, 3, 4, 6, 7
+_SIMPLE_MAGIC, _CHUNK_MAGIC = 0x67446698, 0x668E33EF
+_READ, _WRITE, _FLUSH, _TRIM, _WRITE_ZEROES, _BLOCK_STATUS = 0, 1, 3, 4, 6, 7
 _ONLY_ONE = 1 << 19
 """``NBD_CMD_FLAG_REQ_ONE``, in the 16 bits before the command."""
 _CAN_TRIM = 1 << 5
@@ -319,7 +319,7 @@ class _Connection:
     def close(self) -> None:
         """Close the connection."""
         try:
-            self._socket.sendall(struct.pack(">IHHQQI", _REQUEST_MAGIC, 0, _DISCONNECT, 0, 0, 0))
+            self._socket.sendall(goodbye())
         except OSError:
             pass  # the server is gone
         self._socket.close()
@@ -337,7 +337,7 @@ class _Connection:
         self._cookie += 1
         self._request = (command, offset, length)
         try:
-            head = struct.pack(">IIQQI", _REQUEST_MAGIC, command, self._cookie, offset, length)
+            head = struct.pack(">IIQQI", REQUEST_MAGIC, command, self._cookie, offset, length)
             self._socket.sendall(head)
             if data:
                 self._socket.sendall(data)

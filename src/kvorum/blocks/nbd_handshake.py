@@ -9,7 +9,7 @@ import errno
 import os
 import socket
 import struct
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from functools import partial
 
 ALLOCATION, ALLOCATION_ID = "base:allocation", 1
@@ -21,6 +21,8 @@ _FIXED_WITHOUT_ZEROES = 3
 GREETING_BYTES, CLIENT_FLAGS = len(_GREETING) + 2, struct.pack(">I", _FIXED_WITHOUT_ZEROES)
 EXPORT_NAME = 1
 _ABORT, _INFO_OPTION, GO, _STRUCTURED_REPLY, _LIST_META, _SET_META = 2, 6, 7, 8, 9, 10
+_EXTENDED_HEADERS = 11
+REQUEST_MAGIC, _EXTENDED_REQUEST_MAGIC, _DISCONNECT = 0x25609513, 0x21E41C71, 2
 ACK, _INFO, _META_CONTEXT, ERROR = 1, 3, 4, 1 << 31
 _UNSUPPORTED, _UNKNOWN = ERROR + 1, ERROR + 6
 MAX_OPTION_BYTES = 64 << 10
@@ -36,6 +38,13 @@ class Refused(OSError):
 def go_option(export: str) -> bytes:
     """Returns the option that ends the handshake with an export."""
     return _option(GO, _text(export) + bytes(2))
+
+
+def goodbye(accepted: Iterable[bytes] = ()) -> bytes:
+    """Returns the request that ends a connection, after a handshake with these options."""
+    if any(OPTION.unpack_from(option)[1] == _EXTENDED_HEADERS for option in accepted):
+        return struct.pack(">II24x", _EXTENDED_REQUEST_MAGIC, _DISCONNECT)
+    return struct.pack(">II20x", REQUEST_MAGIC, _DISCONNECT)
 
 
 def open_export(connection: socket.socket, export: str, context: str = "") -> tuple[int, int]:

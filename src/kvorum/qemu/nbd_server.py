@@ -56,6 +56,8 @@ _UNCONNECTED = b"01"
 """The state of a listening socket in /proc/net/unix (proc_net(5))."""
 PATIENCE_S = (0.1, 0.1, 0.2, 0.2, 0.4, 0.8, 1.6, 3.2, 6.4)
 """How long the monitor may be silent after each attempt. The times grow, because a node may just be slow."""
+LEAVE_S = 2.0
+"""How long QEMU may take to close a connection. It doesn't read from one that has joined before the drain."""
 MAX_HELD_BYTES = 128 << 20
 """A client that leaves more than this unread is disconnected. qemu-img asks for 2 MiB at a time."""
 _MAX_OPTIONS = 32
@@ -291,7 +293,7 @@ class _Handshake:
                 if (await asyncio.wait([answer], timeout=patience_s))[0]:
                     answer.result()
                     return replies, True
-                self.close()
+                await self._leave()
                 await answer
             self.connection = socket.socket(socket.AF_UNIX)
             await self.begin()
@@ -299,6 +301,17 @@ class _Handshake:
             for earlier in self._options:
                 await self._exchange(earlier)
         raise ConnectionAbortedError(errno.EBUSY, "QEMU was busy at each attempt to connect")
+
+    async def _leave(self) -> None:
+        """Have QEMU close the connection.
+
+        If a client closes first, QEMU 10 aborts when the drain is that of a change of the disk's I/O thread
+        (``blk_aio_attached`` in nbd/server.c).
+        """
+        with contextlib.suppress(OSError), self.connection:
+            async with asyncio.timeout(LEAVE_S):
+                await asyncio.get_running_loop().sock_sendall(self.connection, nbd.goodbye(self._options))
+                await _receive(self.connection, 1)
 
     async def _exchange(self, message: bytes) -> tuple[list[bytes], bool]:
         await asyncio.get_running_loop().sock_sendall(self.connection, message)

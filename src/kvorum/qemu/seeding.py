@@ -131,7 +131,8 @@ async def exported(
         for key, node in nodes.items():
             export = {"type": "nbd", "id": _EXPORT + key, "node-name": node, "name": key}
             bitmap = {"bitmaps": [bitmaps[node]]} if node in bitmaps else {}
-            await monitor.execute("block-export-add", {**export, **bitmap})
+            # QEMU 10 aborts if a client leaves just when a pause moves a virtio disk to the main thread.
+            await monitor.execute("block-export-add", {**export, **bitmap, "fixed-iothread": True})
         async with nbd_server.entrance(guest, files, "nbd-s") as path:
             yield path
     finally:

@@ -36,6 +36,7 @@ from kvorum.qemu import nbd_server
 from kvorum.vm.synchronous.probe import Probe
 
 KILL = Ending(signal.SIGKILL, DEADLINE_S)
+CHANGES = 200
 
 
 @pytest.fixture(params=[node_qemu.use, node_qemu.use_backport], ids=["stable", "backport"])
@@ -144,6 +145,41 @@ async def test_the_probe_of_a_synchronous_replica_holds_up_no_drain(qemu: Qemu) 
             await probe.check()
             await qemu.drain
         await nbd_server.end_exports(qemu.host.monitor, ["disk"])
+
+
+async def test_a_client_that_is_sent_away_while_its_disk_changes_threads_does_not_abort_qemu(
+    qemu: Qemu, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """That change waits only for the new client, and goes on at the instant at which the client has left."""
+    exchange, changes, exchanges = nbd_server._Handshake._exchange, [], []
+    await qemu.run("object-add", {"qom-type": "iothread", "id": "io"})
+    await qemu.run("blockdev-add", {"driver": "null-co", "node-name": "moved", "latency-ns": 20_000_000})
+    await qemu.run("block-export-add", {"type": "nbd", "id": "moved", "node-name": "moved"})
+
+    async def move(thread: str | None) -> None:
+        await qemu.run("x-blockdev-set-iothread", {"node-name": "moved", "iothread": thread, "force": True})
+
+    async def during_a_change(handshake: nbd_server._Handshake, message: bytes) -> tuple[list[bytes], bool]:
+        if not changes:
+            reader.send(struct.pack(">IIQQI", 0x25609513, 0, 1, 0, 512))
+            await asyncio.sleep(0.003)
+            changes.append(asyncio.create_task(move(None)))
+            await asyncio.sleep(0.005)
+        exchanges.append(message)
+        return await exchange(handshake, message)
+
+    with await nbd_server.connect(qemu.host, qemu.files, "moved") as reader:
+        monkeypatch.setattr(nbd_server._Handshake, "_exchange", during_a_change)
+        monkeypatch.setattr(nbd_server, "PATIENCE_S", (0.03, *nbd_server.PATIENCE_S))
+        for _ in range(CHANGES):
+            await move("io")
+            with await nbd_server.connect(qemu.host, qemu.files, "moved") as client:
+                await changes.pop()
+                client.shutdown(socket.SHUT_WR)
+                assert not await asyncio.get_running_loop().sock_recv(client, 1)
+            await asyncio.get_running_loop().sock_recv(reader, 1024)
+    print("sent away:", len(exchanges) - CHANGES)
+    assert len(exchanges) > CHANGES, "no client was sent away"
 
 
 async def test_unread_answers_hold_up_a_drain_only_without_the_entrance(qemu: Qemu) -> None:

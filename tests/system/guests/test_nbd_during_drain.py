@@ -7,6 +7,7 @@ import contextlib
 import struct
 from collections.abc import AsyncIterator, Callable
 from pathlib import Path
+from unittest.mock import Mock
 
 import node_qemu
 import psutil
@@ -16,7 +17,8 @@ from kvorum.blocks import storage_daemon
 from kvorum.blocks.nbd import NbdClient, NbdError
 from kvorum.blocks.nbd_handshake import CLIENT_FLAGS, GREETING_BYTES, go_option
 from kvorum.container.volumes.server import Server
-from kvorum.qemu import nbd_server
+from kvorum.core.guest_errors import QmpRefused
+from kvorum.qemu import nbd_server, seeding
 from kvorum.qemu.runtime import RunFiles
 
 DEADLINE_S = 30
@@ -122,7 +124,10 @@ async def stalled_reader(path: Path, requests: int) -> AsyncIterator[asyncio.Str
 
 
 @pytest.mark.parametrize("client", [own_client, storage_daemon_client])
-async def test_a_drain_that_begins_during_a_handshake_ends(qemu: Qemu, client: Client) -> None:
+async def test_a_drain_that_begins_during_a_handshake_ends(
+    qemu: Qemu, client: Client, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(nbd_server, "LEAVE_S", 600)  # QEMU itself must close, also with extended headers
     await assert_drain_ends(qemu, client)
 
 
@@ -156,6 +161,17 @@ async def test_a_missing_export_is_refused_with_qemus_reason(qemu: Qemu) -> None
             await asyncio.to_thread(NbdClient, path, "other")
     with pytest.raises(ConnectionError):
         await nbd_server.connect(qemu.host, qemu.files, "other")
+
+
+async def test_a_disk_keeps_its_thread_while_a_copy_reads_it(qemu: Qemu) -> None:
+    """QEMU 10 aborts if a client leaves just when the thread changes, as at each pause of a virtio disk."""
+    guest = Mock(vmid=qemu.host.vmid, monitor=qemu.host.monitor, rewiring=asyncio.Lock())
+    await qemu.run("object-add", {"qom-type": "iothread", "id": "io"})
+    move = {"node-name": "disk", "iothread": "io", "force": True}
+    async with seeding.exported(guest, qemu.files, {"virtio0": "disk"}):
+        with pytest.raises(QmpRefused, match="Cannot change iothread"):
+            await qemu.run("x-blockdev-set-iothread", move)
+    await qemu.run("x-blockdev-set-iothread", move)
 
 
 def test_only_the_owner_of_the_entrances_starts_a_server_in_a_guests_qemu() -> None:
