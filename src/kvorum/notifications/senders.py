@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
-from collections.abc import Mapping, Sequence
+from collections.abc import AsyncIterator, Mapping, Sequence
 from email.message import EmailMessage
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -68,14 +68,11 @@ class Senders:
         ``mailto`` overrides the target's mail recipients. ``id`` becomes part of a mail's Message-ID, and
         must be the same for each attempt.
         """
-        try:
-            async with asyncio.timeout(DEADLINE_S):
-                if target.type in ("gotify", "webhook"):
-                    return await self._post(target, notification)
-                await self._mail(target, notification, id, mailto)
-                return ""
-        except TimeoutError:
-            raise DeliveryError(f"no answer within {DEADLINE_S:g} s") from None
+        async with _deadline(DEADLINE_S):
+            if target.type in ("gotify", "webhook"):
+                return await self._post(target, notification)
+            await self._mail(target, notification, id, mailto)
+            return ""
 
     async def mail_to(self, mailto: Sequence[str], notification: Notification, id: str) -> None:
         """Mail a notification to the addresses in ``mailto`` with the node's sendmail.
@@ -84,19 +81,13 @@ class Senders:
         """
         mailto = [mail.with_ascii_domain(address) for address in mailto]
         message = mail.compose(notification, self._sender(""), "", mailto, id)
-        try:
-            async with asyncio.timeout(DEADLINE_S):
-                await self._by_sendmail(message, self._sender(""), mailto)
-        except TimeoutError:
-            raise DeliveryError(f"'{self._sendmail}' did not end within {DEADLINE_S:g} s") from None
+        async with _deadline(DEADLINE_S, f"'{self._sendmail}' did not end"):
+            await self._by_sendmail(message, self._sender(""), mailto)
 
     async def fetch(self, request: webhook.Request, deadline_s: float) -> None:
         """Send one HTTP request. Raises ``KvorumError``, whose message has no secrets."""
-        try:
-            async with asyncio.timeout(deadline_s):
-                await self._request(request)
-        except TimeoutError:
-            raise DeliveryError(f"no answer within {deadline_s:g} s") from None
+        async with _deadline(deadline_s):
+            await self._request(request)
 
     async def _mail(self, target: Entry, notification: Notification, id: str, mailto: Sequence[str]) -> None:
         is_local = target.type == "sendmail"
@@ -221,6 +212,15 @@ class Senders:
             raise KvorumError("the URL must have the form https://SERVER/PATH") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:
             raise DeliveryError(f"can't connect to the server: {describe(error, secrets)}") from None
+
+
+@contextlib.asynccontextmanager
+async def _deadline(seconds: float, failure: str = "no answer") -> AsyncIterator[None]:
+    try:
+        async with asyncio.timeout(seconds):
+            yield
+    except TimeoutError:
+        raise DeliveryError(f"{failure} within {seconds:g} s") from None
 
 
 async def _refusal(response: aiohttp.ClientResponse, secrets: Sequence[str]) -> DeliveryError:
