@@ -3,7 +3,7 @@
 import asyncio
 import gc
 import weakref
-from unittest.mock import MagicMock, Mock
+from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 from driven_clock import hurry
@@ -42,6 +42,25 @@ async def test_the_event_loop_has_the_same_rule(starts):
     with pytest.raises(LineDown):
         await line.awaited_patiently(lambda: asyncio.to_thread(REPOSITORY.run, "snapshots"))
     assert starts.call_count == len(line.PAUSES_S) + 1
+
+
+async def test_a_task_that_begins_within_a_loop_has_its_own_tries(starts):
+    async def short_command_after_the_loop():
+        await has_ended.wait()
+        await asyncio.to_thread(REPOSITORY.run, "snapshots")
+
+    async def work():
+        beside = AsyncMock(side_effect=[LineDown("down"), "done"])
+        assert await asyncio.create_task(line.awaited_patiently(beside)) == "done"
+        return asyncio.create_task(short_command_after_the_loop())
+
+    hurry(100_000)
+    has_ended = asyncio.Event()
+    task = await line.awaited_patiently(work)
+    has_ended.set()
+    with pytest.raises(LineDown):
+        await task
+    assert starts.call_count == 3
 
 
 def test_a_long_try_begins_the_count_anew(monkeypatch):

@@ -29,27 +29,31 @@ PAUSES_S = (0, 1, 2, 4, 8, *[15] * 15)
 _PROGRESS_S = 1200.0
 """After a try of this length, the waits begin anew. restic saves its index every ten minutes."""
 _CHUNK_BYTES = 256 << 10
-_is_repeated = ContextVar("is_repeated", default=False)
+_innermost: ContextVar[_Tries | None] = ContextVar("innermost", default=None)
 
 
 class _Tries:
     """Decides whether work begins anew after ``LineDown``.
 
-    Only the outermost loop repeats, so that the tries of nested loops don't multiply.
+    Only the outermost loop repeats, so that the tries of nested loops don't multiply. A new task inherits
+    the context of the loop in which it begins, but is not part of that loop.
     """
 
-    def __init__(self, pauses_s: Sequence[float], within_s: float) -> None:
-        self._pauses_s, self._within_s = () if _is_repeated.get() else pauses_s, within_s
+    def __init__(self, pauses_s: Sequence[float], within_s: float, task: object = None) -> None:
+        outer, self._task, self._has_ended = _innermost.get(), task, False
+        is_nested = outer is not None and not outer._has_ended and task in (None, outer._task)
+        self._pauses_s, self._within_s = () if is_nested else pauses_s, within_s
         self._first_began = self._began = time.monotonic()
         self.failures = 0
         """The number of tries that have failed since the last long one."""
 
     def __enter__(self) -> Self:
-        self._token = _is_repeated.set(True)
+        self._token = _innermost.set(self)
         return self
 
     def __exit__(self, *_: object) -> None:
-        _is_repeated.reset(self._token)
+        self._has_ended = True
+        _innermost.reset(self._token)
 
     def pause_after(self, error: LineDown) -> float:
         """Returns the seconds until the next try. Raises ``error`` if there is none."""
@@ -84,7 +88,7 @@ def patiently(
 
 async def awaited_patiently(work: Callable[[], Awaitable[T]]) -> T:
     """Like ``patiently``, for the event loop."""
-    with _Tries(PAUSES_S, math.inf) as tries:
+    with _Tries(PAUSES_S, math.inf, asyncio.current_task()) as tries:
         while True:  # own loop: the pauses grow, and end with the error
             try:
                 return await work()
