@@ -19,14 +19,18 @@ therefore set deadlines.
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import secrets
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Coroutine, Hashable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Coroutine, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar, final
 
+from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.problems import Problem
+from kvorum.core.reconciler import until
 from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import own_mounts
 from kvorum.storage.entry import KindDeclaration, StorageEntry
@@ -45,6 +49,8 @@ from kvorum.storage.postponed import PostponedRemovals
 from kvorum.storage.space import Need
 
 T = TypeVar("T")
+_TURN_S = 60.0
+_RETRY_S = 0.2
 OnReserve: TypeAlias = Callable[[VolumeId | None], None]
 """A callback that receives a volume's id just before the volume is created, so the id can be saved.
 
@@ -67,6 +73,27 @@ class Leases(Protocol):
     def node(self) -> str: ...
     async def hold(self, name: str, owner: str, seconds: float) -> float: ...
     async def release_lease(self, name: str, owner: str) -> None: ...
+
+
+@contextlib.asynccontextmanager
+async def cluster_turn(leases: Leases, name: str, when_busy: str) -> AsyncIterator[None]:
+    """Hold a lease for work of less than a minute. Raises ``KvorumError``, with ``when_busy`` if in vain."""
+    owner = f"{leases.node}:{secrets.token_hex(4)}"
+
+    async def acquire() -> float | None:
+        with contextlib.suppress(Conflict):
+            return await leases.hold(name, owner, _TURN_S)
+        return None
+
+    try:
+        await until(acquire, every_s=_RETRY_S, within_s=2 * _TURN_S)  # no event signals a free lease
+    except TimeoutError:
+        raise StorageError(when_busy) from None
+    try:
+        yield
+    finally:
+        with contextlib.suppress(KvorumError):  # it expires
+            await leases.release_lease(name, owner)
 
 
 class Probes(Protocol):

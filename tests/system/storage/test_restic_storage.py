@@ -1,5 +1,6 @@
 """Tests the API of restic repositories: their settings, secrets, state and locks."""
 
+import asyncio
 import base64
 import http.server
 import json
@@ -16,11 +17,13 @@ from permits import ANYTHING
 from restic_repository import PASSWORD, create_repository, lock, needs_restic
 from storage_api import World
 
+from kvorum.core import durable
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
+from kvorum.core.paths import Paths
 from kvorum.core.programs import Ending
 from kvorum.keep.permit import NOTHING, NotPermitted
-from kvorum.storage import StorageError, old_keys
+from kvorum.storage import StorageError, Storages, old_keys
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.restic import own_password, reader, storage
 from kvorum.storage.kinds.restic.address import address_error
@@ -68,6 +71,29 @@ async def test_only_a_password_that_kvorum_has_drawn_gets_a_cheap_key(world, tmp
     assert (await world.storages.get("vault").catalog(create=True)).backups == ()
     (key,) = (folder / "keys").iterdir()
     assert reader.is_intact(key) and (json.loads(key.read_bytes())["N"] == 128) == (case == "drawn")
+
+
+async def add_without_repository(world, folder):
+    settings = {"type": "restic", "storage": "vault", "repository": str(folder), "own-password": "1"}
+    await world.call("POST", "/storage", settings | {"shared": "1", "disable": "1"})
+    await world.call("PUT", "/storage/vault", {"disable": "0"})
+
+
+async def test_nodes_that_find_a_shared_repository_missing_create_it_once(world, tmp_path):
+    """A second ``restic init`` at the same time would add a key that does not open the first one's files."""
+    (folder := tmp_path / "vault").mkdir()
+    await add_without_repository(world, folder)
+    other = Storages(world.store, Paths.under(tmp_path / "n2"), ())
+    await asyncio.gather(*(each.get("vault").catalog(create=True) for each in (world.storages, other)))
+    (key,) = (folder / "keys").iterdir()
+    assert json.loads(key.read_bytes())["N"] == 128
+
+
+async def test_a_crash_while_the_password_is_written_does_not_block_the_folder(world, tmp_path):
+    (folder := tmp_path / "vault").mkdir()
+    (folder / (own_password.FILE + durable.TEMP_SUFFIX)).write_text("ha")
+    await add_without_repository(world, folder)
+    assert (await world.storages.get("vault").catalog(create=True)).backups == ()
 
 
 async def test_adding_a_storage_creates_its_repository(world, tmp_path):

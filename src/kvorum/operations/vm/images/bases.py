@@ -9,11 +9,10 @@ from __future__ import annotations
 
 import contextlib
 import re
-import secrets
 from collections.abc import AsyncIterator, Awaitable, Callable
 
-from kvorum.core import clock, durable
-from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core import durable
+from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.task_lines import detail
@@ -23,13 +22,12 @@ from kvorum.keep.permit import Thing
 from kvorum.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError, StorageKind, Storages, names
 from kvorum.storage.claims import VolumeNeeded
+from kvorum.storage.kind import cluster_turn
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.clones import LinkedClones
 from kvorum.store import Store
 
 OWNER = 99
-_LEASE_S = 60.0
-_RETRY_S = 0.2
 
 
 class ImageBases:
@@ -102,18 +100,6 @@ class ImageBases:
             if not kind.capabilities.shared:
                 yield
                 return
-            name, owner = f"vm-images:{kind.id}", f"{self._store.node}:{secrets.token_hex(4)}"
-            await self._lease(name, owner, kind.id)
-            try:
+            busy = f"other nodes keep changing the images on storage '{kind.id}'; try again later"
+            async with cluster_turn(self._store, f"vm-images:{kind.id}", busy):
                 yield
-            finally:
-                with contextlib.suppress(KvorumError):  # it expires
-                    await self._store.release_lease(name, owner)
-
-    async def _lease(self, name: str, owner: str, storage: str) -> None:
-        for _ in range(int(2 * _LEASE_S / _RETRY_S)):
-            with contextlib.suppress(Conflict):
-                await self._store.hold(name, owner, _LEASE_S)
-                return
-            await clock.sleep(_RETRY_S)  # no event signals a free lease
-        raise StorageError(f"other nodes keep changing the images on storage '{storage}'; try again later")

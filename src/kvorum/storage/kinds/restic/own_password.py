@@ -27,7 +27,7 @@ def is_unused(folder: Path) -> bool:
     """
     if not folder.exists():
         return folder.parent.name == _BACKUPS_FOLDER and folder.parent.is_dir()
-    return all(path.name == FILE for path in folder.iterdir())
+    return all(path.name.removesuffix(durable.TEMP_SUFFIX) == FILE for path in folder.iterdir())
 
 
 def prepare(folder: Path) -> str:

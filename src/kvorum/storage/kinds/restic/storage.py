@@ -24,7 +24,7 @@ from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.errors import StorageError
 from kvorum.storage.host import backing, programs, silence
-from kvorum.storage.kind import CheckMount, NodeResources
+from kvorum.storage.kind import NodeResources, cluster_turn
 from kvorum.storage.kinds.directory.storage import PRUNE_BACKUPS, SHARED
 from kvorum.storage.kinds.network.settings import fingerprint_error
 from kvorum.storage.kinds.restic import line, own_password
@@ -52,7 +52,6 @@ from kvorum.storage.model import (
     Verification,
     Volume,
 )
-from kvorum.storage.postponed import PostponedRemovals
 
 T = TypeVar("T")
 FORMAT = "restic"
@@ -168,7 +167,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         reader = resources.cache.get(entry.id)
         if not isinstance(reader, CatalogReader) or reader.repository != repository:
             reader = resources.cache[entry.id] = CatalogReader(repository)
-        return cls(entry, reader, resources.postponed, resources.check_mount)
+        return cls(entry, reader, resources)
 
     @classmethod
     async def try_secrets(
@@ -179,18 +178,12 @@ class ResticStorage(BackupStorage[Snapshot]):
             raise StorageError(f"storage '{entry.id}': {mistake}")
         repository = _repository(entry, resources, secrets)
         reader = CatalogReader(msgspec.structs.replace(repository, connect_s=TRIAL_CONNECT_S))
-        await cls(entry, reader, resources.postponed, resources.check_mount).connect(create=is_new)
+        await cls(entry, reader, resources).connect(create=is_new)
 
-    def __init__(
-        self,
-        entry: StorageEntry,
-        reader: CatalogReader,
-        postponed: PostponedRemovals,
-        check_mount: CheckMount,
-    ) -> None:
+    def __init__(self, entry: StorageEntry, reader: CatalogReader, resources: NodeResources) -> None:
         super().__init__(entry)
-        self._reader, self._postponed = reader, postponed
-        self._check_mount = check_mount
+        self._reader, self._postponed = reader, resources.postponed
+        self._check_mount, self._leases = resources.check_mount, resources.leases
         self.repository = reader.repository
 
     @property
@@ -259,13 +252,22 @@ class ResticStorage(BackupStorage[Snapshot]):
         try:
             return await asyncio.to_thread(self._read, self._postponed.ids())
         except RepositoryMissing:
-            # Never create a missing directory: its disk is probably not mounted.
-            if not create or (self.repository.directory and not await asyncio.to_thread(self._is_empty)):
+            if not create:
                 raise
-        async with self._reader.creating:
+        async with self._reader.creating, self._turn_to_create():
+            # Never create a missing directory: its disk is probably not mounted.
+            await self.connect(
+                create=not self.repository.directory or await asyncio.to_thread(self._is_empty)
+            )
             self._reader.was_wiped |= await asyncio.to_thread(self._noted, "used") == self.repository.address
-            await self.connect(create=True)
         return await self.catalog()
+
+    def _turn_to_create(self) -> contextlib.AbstractAsyncContextManager[None]:
+        """Two runs of ``restic init`` at once both succeed, and leave a key that opens nothing."""
+        if self.repository.directory and not self.entry.shared:
+            return contextlib.nullcontext()
+        busy = f"storage '{self.id}': another node is still creating its repository; try again later"
+        return cluster_turn(self._leases, f"restic-init:{self.id}", busy)
 
     def _note_file(self, name: str) -> Path:
         return Path(self.repository.folder, name, self.id)
