@@ -56,9 +56,9 @@ def _candidates(paths: Paths, vmids: Container[int]) -> Iterator[tuple[Path, flo
                 yield path, GUEST_LOG_S
     for folder, pattern in (
         # restic touches a repository's cache at each use, and fetches what the cache lacks.
-        (paths.state / "restic/cache", "[0-9a-f]" * 64),
+        (paths.state / "restic", "*cache/" + "[0-9a-f]" * 64),
         # Older versions of restic keep the snapshots that another node has removed.
-        (paths.state / "restic/cache", "*/snapshots/*/*"),
+        (paths.state / "restic", "*cache/*/snapshots/*/*"),
         # A killed daemon leaves its temporary files.
         (paths.state / "scratch", "tmp*"),
     ):

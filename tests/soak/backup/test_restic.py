@@ -20,10 +20,12 @@ from skips import needs_qemu
 from kvorum.backup.damage import noting_damage
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.restore import Restores
+from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.worker import client
 from kvorum.core.ids import VolumeId
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
+from kvorum.storage.kinds.restic.repair import repair
 from kvorum.storage.kinds.restic.repository import Repository
 
 pytestmark = [needs_qemu, needs_restic]
@@ -157,6 +159,69 @@ async def test_restic_skips_its_own_check_only_if_all_is_read_back(vault, tmp_pa
     vault.write_while_off(os.urandom(8 * MIB))
     await vault.save()
     assert "--no-extra-verify" not in (tmp_path / "calls").read_text().removeprefix(first)
+
+
+def flip_a_bit(file):
+    data = bytearray(file.read_bytes())
+    data[20] ^= 1
+    file.chmod(0o600)
+    file.write_bytes(data)
+
+
+def cached(vault, kind):
+    """Returns the repository's files of which restic's cache has a copy. Its packs have the folders."""
+    names = {file.name for file in Path(vault.kind.repository.folder).glob(f"cache/*/{kind}/*/*")}
+    return {file for file in (vault.path / kind).rglob("*") if file.name in names}
+
+
+@pytest.mark.parametrize("kind", ["data", "index", "snapshots"])
+async def test_the_read_back_does_not_trust_what_restic_has_put_into_its_cache(
+    vault, kind, tmp_path, monkeypatch
+):
+    """The file is bad from its upload on, so no other server could restore the backup."""
+    await vault.save()
+    (tmp_path / "restic").write_text(
+        f'#!/bin/sh\n{shutil.which("restic")} "$@" || exit\n'
+        f'case "$*" in backup*--parent*) echo >{tmp_path}/saved; cat {tmp_path}/saved >/dev/null;; esac\n'
+    )
+    (tmp_path / "restic").chmod(0o700)
+    os.mkfifo(tmp_path / "saved")
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    vault.write_while_off(os.urandom(8 * MIB))
+    before, saving = cached(vault, kind), asyncio.create_task(vault.save())
+    await asyncio.to_thread((tmp_path / "saved").read_text)
+    (file,) = cached(vault, kind) - before
+    flip_a_bit(file)
+    await asyncio.to_thread((tmp_path / "saved").write_text, "")
+    (tmp_path / "restic").unlink()
+    with pytest.raises(BackupError):
+        await saving
+    assert len(await vault.volumes()) == 1
+    await repair(vault.kind, print)
+    backup = await vault.save()
+    shutil.rmtree(Path(vault.kind.repository.folder, "cache"))
+    await vault.check(*backup)
+
+
+async def test_a_repair_replaces_a_full_index_file_although_the_cache_has_an_intact_copy(vault, tmp_path):
+    """restic rewrites a smaller index file anyway."""
+    (folder := tmp_path / "many").mkdir()
+    for number in range(50_000):
+        (folder / str(number)).write_text(str(number))
+    await vault.kind.repository.follow("backup", "--quiet", str(folder), log=print)
+    flip_a_bit(max(cached(vault, "index"), key=lambda file: file.stat().st_size))
+    assert await repair(vault.kind, print) == "the repository has no damage"
+
+
+async def test_a_restore_test_finds_damage_that_restics_cache_hides_from_a_restore(vault):
+    backup = await vault.save()
+    volume, tests = VolumeId.parse(backup[0].volid), vault.node.services.get(RestoreTests)
+    prepared = await tests.prepare(await vault.kind.snapshot_of(volume))
+    for file in cached(vault, "data"):
+        flip_a_bit(file)
+    with pytest.raises(BackupError, match="pvesm repair"):
+        await tests.run(prepared, volume, who="root@pam", log=vault.log)
+    await vault.check(*backup)
 
 
 async def test_a_backup_stays_incremental_across_a_stop_and_a_start(vault):

@@ -6,6 +6,7 @@ import hashlib
 import random
 import shutil
 from pathlib import Path
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -14,7 +15,8 @@ from restic_repository import PASSWORD, create_repository, needs_restic
 
 from kvorum.backup.errors import BackupError, DamagedArchive, DamagedSource
 from kvorum.backup.pieces import PIECE_BYTES
-from kvorum.backup.restic import manifest, reading
+from kvorum.backup.restic import manifest, reading, writing
+from kvorum.backup.restic.sums import Sums
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Extract, Extracted, RawDisk
 from kvorum.storage.kinds.restic.catalog import ids_of
@@ -134,6 +136,14 @@ def test_after_a_stream_that_has_broken_off_the_check_reads_the_other_files(back
         assert len([*opened.in_bulk([DEVICE])]) == len(NUMBERS)
         with pytest.raises(DamagedArchive, match="'sums'"):
             opened.check_other_files()
+
+
+def test_after_known_damage_the_read_back_of_all_pieces_has_the_other_files_too(backup: Backup) -> None:
+    """Without a parent, restic has not checked them either."""
+    job = Mock(repository=backup.repository, volume="vault:backup", damage=[f"{DEVICE}/0/2"])
+    stored = writing._Stored(backup.snapshot.id, backup.manifest, Sums(backup.manifest.sizes))
+    with pytest.raises(DamagedArchive, match="'sums'"):
+        writing._Saving(job, None, {}, Mock(), print)._read_back(stored, backup.manifest.pieces())
 
 
 def test_a_lost_pack_is_confirmed_once_for_all_its_pieces(backup: Backup, monkeypatch) -> None:

@@ -17,6 +17,7 @@ STALE = {
     "state/pbs/qemu-101.log": 2,
     f"{USED}/snapshots/00/old": 31,
     f"{UNUSED}/data/00/pack": 31,
+    f"state/restic/check-cache/{'b' * 64}/index/00/index": 31,
     "state/scratch/tmpabc/scsi0.qcow2": 31,
 }
 NEEDED = {

@@ -237,12 +237,21 @@ def opened(snapshot: Snapshot, report: SendReport, *, needs_mount: bool = True) 
 
     Without ``needs_mount``, the repository is mounted only if a single file must be read after all.
     """
+    if snapshot.repository.is_check:
+        _drop_cached_packs(snapshot.repository)
     known = None
     if not needs_mount:
         with contextlib.suppress(KvorumError):  # the mount tells the cause
             known = manifest_of(snapshot)
     with contextlib.closing(_Mount(snapshot.repository, report)) as mount:
         yield MountedBackup(snapshot, known, mount, report)
+
+
+def _drop_cached_packs(repository: Repository) -> None:
+    """Have restic read a backup's folders anew. Unlike a lost index, they can't be rebuilt."""
+    with contextlib.suppress(OSError):  # restic works without a cache that it can't use
+        for pack in repository.cache.glob(f"*/data/*/{'[0-9a-f]' * 64}"):
+            pack.unlink(missing_ok=True)
 
 
 def mount_point(repository: Repository) -> Path:

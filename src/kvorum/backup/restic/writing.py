@@ -163,17 +163,19 @@ class _Saving:
         job, pieces = self._job, checks.suspects_first(chosen, self._job.damage)
         size = sum(piece.size for piece in pieces)
         step = Step(f"reading {size >> 20} MiB back from the repository", size, self._report)
-        snapshot = Snapshot(repository=job.repository, id=stored.id, volume=job.volume)
-        # The suspects come first only through the mount.
-        is_all = not job.damage and len(pieces) == sum(1 for _ in stored.manifest.pieces())
-        with reading.opened(snapshot, self._report, needs_mount=bool(pieces) and not is_all) as backup:
+        snapshot = Snapshot(repository=job.repository, id=stored.id, volume=job.volume).for_check()
+        is_all = len(pieces) == sum(1 for _ in stored.manifest.pieces())
+        in_bulk = is_all and not job.damage  # the suspects come first only through the mount
+        with reading.opened(snapshot, self._report, needs_mount=bool(pieces) and not in_bulk) as backup:
             if backup.manifest != stored.manifest:
                 raise backup.damage_error(FILE, "it differs from what was written")
-            with contextlib.closing(_sums_of_all(backup) if is_all else _sums_of(backup, pieces)) as sums:
+            with contextlib.closing(_sums_of_all(backup) if in_bulk else _sums_of(backup, pieces)) as sums:
                 for piece, found in sums:
                     step.advance(piece.size)
                     if stored.sums.get(piece.device, piece.number) not in (None, found):
                         raise backup.damage_error(piece.path, "it differs from the disk")
+            if is_all:
+                backup.check_other_files()
 
 
 def _sums_of(backup: reading.MountedBackup, pieces: Iterable[Piece]) -> Generator[tuple[Piece, bytes]]:
@@ -181,14 +183,13 @@ def _sums_of(backup: reading.MountedBackup, pieces: Iterable[Piece]) -> Generato
 
 
 def _sums_of_all(backup: reading.MountedBackup) -> Generator[tuple[Piece, bytes]]:
-    """Reads every file of a backup, and yields each piece with its checksum."""
+    """Yields each piece of a backup with its checksum."""
     left = dict.fromkeys(backup.manifest.pieces())
     with contextlib.closing(backup.in_bulk(backup.sizes)) as pieces:
         for device, number, data in pieces:
             left.pop(piece := backup.manifest.piece(device, number), None)
             yield piece, sum_of(data)
     yield from _sums_of(backup, left)
-    backup.check_other_files()
 
 
 def _reused(manifest: Manifest) -> Iterator[Piece]:

@@ -28,6 +28,7 @@ from kvorum.operations.container.restore import Backup, BlockBackups, RemoteBack
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage import Storages
 from kvorum.storage.backups_only import BackupStorage
+from kvorum.storage.kinds.restic.repository import Snapshot
 from kvorum.storage.prune import is_of_container
 
 
@@ -76,13 +77,15 @@ class StoredBlocks(BlockBackups):
         self._storages = storages
         self._views = views
 
-    async def open(self, volume: VolumeId) -> Backup:
+    async def open(self, volume: VolumeId, *, is_test: bool) -> Backup:
         refusal = BackupError(f"'{volume}' is not the backup of a container; use 'qmrestore' for a VM")
         if not is_of_container(str(volume)):
             raise refusal
         storage = self._storages.of(volume)
         assert isinstance(storage, BackupStorage)
         snapshot = await storage.snapshot_of(volume)
+        if is_test and isinstance(snapshot, Snapshot):
+            snapshot = snapshot.for_check()
         content = await client.inspect_backup(snapshot)
         if backups.CONFIG not in content.configs or CONFIG in content.configs:
             raise refusal

@@ -36,7 +36,7 @@ def isolated(config: ContainerConfig, name: str) -> ContainerConfig:
 
 async def planned(ctx: Context, options: RestoreOptions, name: str) -> Plan:
     """Read a backup that the caller may read, and plan its test container. Raises ``KvorumError``."""
-    backup = await open_backup(ctx, options.archive, "volume")
+    backup = await open_backup(ctx, options.archive, "volume", is_test=True)
     restored = plan_of(backup.saved.config, options, None, usable_storages(ctx).__contains__)
     config = isolated(restored.config.edit({}, restored.absent), name)
     storages = {mount.volume.storage for mount in config.mounts.values() if mount.volume is not None}

@@ -28,6 +28,7 @@ from kvorum.operations.container.creation import Creation, Plan
 from kvorum.operations.destroy import Removal
 from kvorum.operations.restoring import RestoreOptions
 from kvorum.storage import Storages, Volume, backup_news, prune
+from kvorum.storage.kinds.restic.repository import Snapshot
 
 _NAME = "restore-test"
 
@@ -56,6 +57,7 @@ class RestoreTests:
     async def prepare(self, archive: Archive, storage: str = "") -> Prepared:
         """Read a backup, and choose storages for its disks. Raises ``KvorumError``. Changes nothing."""
         vmid = FIRST_ID + secrets.randbelow(IDS)
+        archive = archive.for_check() if isinstance(archive, Snapshot) else archive
         prepared = await self._restores.prepare(
             RestoreOptions(vmid, str(archive), storage, unique=False), archive
         )

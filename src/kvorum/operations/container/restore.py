@@ -52,8 +52,11 @@ class BlockBackups(ABC):
     """The interface of the service that reads restic and backup servers. ``kvorum.backup`` implements it."""
 
     @abstractmethod
-    async def open(self, volume: VolumeId) -> Backup:
-        """Read a backup's configuration. Raises ``KvorumError``, also for the backup of a VM."""
+    async def open(self, volume: VolumeId, *, is_test: bool) -> Backup:
+        """Read a backup's configuration. Raises ``KvorumError``, also for the backup of a VM.
+
+        A test relies on nothing that only this node has.
+        """
 
 
 class RemoteBackups(ABC):
@@ -79,12 +82,12 @@ class _Tar(Backup):
         )  # fmt: skip
 
 
-async def open_backup(ctx: Context, name: str, parameter: str) -> Backup:
+async def open_backup(ctx: Context, name: str, parameter: str, *, is_test: bool = False) -> Backup:
     """Check that the caller may read a backup, and read its configuration. Raises ``KvorumError``."""
     found = await locate_archive(ctx, name, parameter)
     if isinstance(found, Path):  # a user may have uploaded a file, so it is only ever read as a tar archive
         return _Tar(await backups.read_saved(found), found)
-    return await ctx.service(BlockBackups).open(found)
+    return await ctx.service(BlockBackups).open(found, is_test=is_test)
 
 
 def usable_storages(ctx: Context) -> set[str]:

@@ -211,7 +211,7 @@ def _snapshots(
 ) -> tuple[str, list[str]]:
     # restic 0.14 caches a damaged file, and would never see an intact one that is put back.
     for id in doubted:
-        for copy in Path(repository.folder, "cache").glob(f"*/snapshots/*/{id}"):
+        for copy in repository.cache.glob(f"*/snapshots/*/{id}"):
             with contextlib.suppress(OSError):
                 if not is_intact(copy):
                     copy.unlink()

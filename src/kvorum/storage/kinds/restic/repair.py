@@ -76,7 +76,7 @@ async def _set_snapshots_aside(storage: Repairable, log: Callable[[str], None]) 
     """
     repository = storage.repository
     if (directory := repository.directory) is not None:
-        for name in await asyncio.to_thread(_restore_from_cache, directory, Path(repository.folder, "cache")):
+        for name in await asyncio.to_thread(_restore_from_cache, directory, repository.cache):
             log(f"snapshots/{name} was damaged, and is restored from this node's cache")
     catalog = await asyncio.to_thread(read_catalog, repository, "--no-cache")
     if not catalog.unreadable:
@@ -177,7 +177,7 @@ def was_repaired(repository: Repository) -> Path:
 async def rebuild_index(repository: Repository, log: Callable[[str], None]) -> None:
     """Make the index list the data that exists. This finds the data of a lost index file again."""
     command = ("repair", "index") if await can_salvage(repository) else ("rebuild-index",)
-    await repository.follow(*command, log=log)
+    await repository.follow(*command, "--no-cache", log=log)  # or restic keeps a bad file that it has cached
 
 
 async def _take_out(repository: Repository, packs: Collection[str], log: Callable[[str], None]) -> Path:

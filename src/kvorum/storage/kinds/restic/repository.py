@@ -59,6 +59,8 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     """How long the server may take to accept a connection."""
     folder: str
     """A local directory for restic's cache and for the mount points of ``restic mount``."""
+    is_check: bool = False
+    """Whether restic gets a cache that has only downloads. It puts its own uploads into the usual one."""
 
     def __repr__(self) -> str:
         return f"Repository({self.address!r})"
@@ -72,6 +74,11 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
     def server(self) -> Server | None:
         """The repository's server, or ``None`` if it is in a directory."""
         return server_of(self.address)
+
+    @property
+    def cache(self) -> Path:
+        """The directory in which restic keeps copies of snapshots, indexes, and the packs with folders."""
+        return Path(self.folder, "check-cache" if self.is_check else "cache")
 
     @property
     def _is_http(self) -> bool:
@@ -116,7 +123,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                 if self.password
                 else {"RESTIC_PASSWORD_FILE": f"{self.address}/{own_password.FILE}"}
             ),
-            "RESTIC_CACHE_DIR": f"{self.folder}/cache",
+            "RESTIC_CACHE_DIR": str(self.cache),
         }
 
     def run(self, *arguments: str, stdin: str = "", deadline_s: float = DEADLINE_S) -> str:
@@ -284,6 +291,11 @@ class Snapshot(msgspec.Struct, frozen=True, kw_only=True, tag="restic"):
     def storage(self) -> str:
         """The storage's name."""
         return self.repository.storage
+
+    def for_check(self) -> Snapshot:
+        """Returns this snapshot as another server would read it, which lacks this node's cache."""
+        repository = msgspec.structs.replace(self.repository, is_check=True)
+        return msgspec.structs.replace(self, repository=repository)
 
     def __str__(self) -> str:
         return self.volume
