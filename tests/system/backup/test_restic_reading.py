@@ -146,6 +146,18 @@ def test_after_known_damage_the_read_back_of_all_pieces_has_the_other_files_too(
         writing._Saving(job, None, {}, Mock(), print)._read_back(stored, backup.manifest.pieces())
 
 
+def test_the_read_back_has_all_folders_also_those_without_a_new_piece(backup: Backup) -> None:
+    job = Mock(repository=backup.repository, volume="vault:backup", damage=[])
+    stored = writing._Stored(backup.snapshot.id, backup.manifest, Sums(backup.manifest.sizes))
+    (saving := writing._Saving(job, None, {}, Mock(), print))._read_back(stored, [])
+    (copy,) = backup.repository.cache.glob("*/data/*/*")
+    (pack,) = backup.path.glob(f"data/*/{copy.name}")
+    pack.chmod(0o600)
+    pack.write_bytes(bytes(20) + pack.read_bytes()[20:])  # the innermost folder is the first one
+    with pytest.raises(DamagedArchive, match="pvesm repair"):
+        saving._read_back(stored, [])
+
+
 def test_a_lost_pack_is_confirmed_once_for_all_its_pieces(backup: Backup, monkeypatch) -> None:
     def read_file(repository: Repository, snapshot: str, path: str) -> bytes:
         paths.append(path)

@@ -45,6 +45,8 @@ from kvorum.storage.kinds.restic.repository import ENDING, LOCK_RETRY_S, LOCK_WA
 
 T = TypeVar("T")
 _MOUNTS_FOR_A_FILE = 3
+_FOLDERS_S = 3600.0
+"""The deadline for reading a backup's folders, which list 262,144 files for each TiB."""
 _MOUNT_ENDED = (errno.ENOTCONN, errno.ECONNABORTED)
 
 
@@ -155,6 +157,16 @@ class MountedBackup(PiecedBackup):
         """Read the files beside the pieces and the manifest, unless ``in_bulk`` has read them."""
         for path in () if self._stream.is_complete else (*self.manifest.configs, sums.FILE):
             self._read_file(path)
+
+    def check_folders(self) -> None:
+        """Read all folders. One is new even if its pieces were only read again, and have not changed."""
+        arguments = ("stats", "--no-lock", self._snapshot.id)
+        try:
+            patiently(partial(self._snapshot.repository.run, *arguments, deadline_s=_FOLDERS_S), self._report)
+        except StorageError as error:
+            if isinstance(error, Damaged) and is_about_content(error.reason):
+                raise self.damage_error("/", error.reason) from None
+            raise BackupError(f"can't read '{self._snapshot}': {error}") from None
 
     def read(self, piece: Piece) -> bytes:
         """Returns the content of a piece."""

@@ -176,6 +176,8 @@ class _Saving:
                         raise backup.damage_error(piece.path, "it differs from the disk")
             if is_all:
                 backup.check_other_files()
+            else:
+                backup.check_folders()
 
 
 def _sums_of(backup: reading.MountedBackup, pieces: Iterable[Piece]) -> Generator[tuple[Piece, bytes]]:

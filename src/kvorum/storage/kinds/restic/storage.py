@@ -256,9 +256,8 @@ class ResticStorage(BackupStorage[Snapshot]):
                 raise
         async with self._reader.creating, self._turn_to_create():
             # Never create a missing directory: its disk is probably not mounted.
-            await self.connect(
-                create=not self.repository.directory or await asyncio.to_thread(self._is_empty)
-            )
+            may_create = not self.repository.directory or await asyncio.to_thread(self._is_empty)
+            await self.connect(create=may_create)
             self._reader.was_wiped |= await asyncio.to_thread(self._noted, "used") == self.repository.address
         return await self.catalog()
 
