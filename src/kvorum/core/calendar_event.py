@@ -10,6 +10,7 @@ This module is pure: it reads no clock and knows no time zone. The caller passes
 from __future__ import annotations
 
 import datetime
+import functools
 import re
 from collections.abc import Iterator
 from dataclasses import dataclass
@@ -21,6 +22,8 @@ YEARS_AHEAD = 30
 This covers even a rare date such as a Monday on 29 February, which recurs every 28 years.
 """
 
+_CACHED = 64
+"""Hundreds of jobs share a few schedules."""
 _WEEKDAYS = ("mon", "tue", "wed", "thu", "fri", "sat", "sun")
 _SHORTHANDS = {
     "minutely": "*:*",
@@ -77,6 +80,7 @@ class CalendarEvent:
     seconds: Values
 
     @classmethod
+    @functools.lru_cache(maxsize=_CACHED)
     def checked(cls, text: str) -> CalendarEvent:
         """Parse a new schedule. Unlike ``parse``, this also refuses one that can't mean what it says.
 
@@ -94,6 +98,7 @@ class CalendarEvent:
         return event
 
     @classmethod
+    @functools.lru_cache(maxsize=_CACHED)
     def parse(cls, text: str) -> CalendarEvent:
         """Parse a schedule. Raises ``ValueError`` with a message that names the invalid part."""
         if not text.strip() or len(text) > MAX_LENGTH:

@@ -11,6 +11,7 @@ from __future__ import annotations
 import datetime
 import difflib
 import enum
+import functools
 import re
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
@@ -18,6 +19,7 @@ from typing import Protocol
 
 from kvorum.core import comments, property_string
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.memo import TextMemo
 from kvorum.core.plain_text import lines, stripped, visible
 from kvorum.core.sections import Problem, Section, SectionFile, Settings, duplicate_problem
 
@@ -157,7 +159,7 @@ def is_near_miss(word: str, key: str) -> bool:
     return word[1:] in (key, key[1:]) or word == key[1:] or word == key[1::-1] + key[2:]
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class Guards:
     """Reads a section file so that ``enable 0`` stops a job, and ``TFA type=oath`` demands a second factor.
 
@@ -202,7 +204,11 @@ class Guards:
             if key and (key != name or written.startswith(("=", ":"))):
                 yield number, name, key, value
 
-    def _meant(self, type: str, line: str) -> tuple[str, str]:
+    @functools.cached_property
+    def _meant(self) -> Callable[[str, str], tuple[str, str]]:
+        return TextMemo(self._meaning).of
+
+    def _meaning(self, type: str, line: str) -> tuple[str, str]:
         word, value = (*re.split(r"[\s=:]+", stripped(line), maxsplit=1), "")[:2]
         meanings = ((guard.key, guard.value_in(word, value)) for guard in self.by_type.get(type, ()))
         return next((meaning for meaning in meanings if meaning[1]), ("", ""))

@@ -14,6 +14,7 @@ from dataclasses import dataclass, field, replace
 
 from kvorum.core import comments, property_string
 from kvorum.core.errors import ParameterError
+from kvorum.core.memo import TextMemo
 from kvorum.core.plain_text import (
     indented,
     key_and_value,
@@ -114,7 +115,7 @@ class Section:
         body, insert_at = list(self.body[:1]), 1
         indent = _INDENT
         for line in self.body[1:]:
-            key, value = ("", "") if _is_blank_or_comment(line) else _key_and_value(line)
+            key, value = _key_and_value(line)
             if key in delete or (key in pending and not pending[key]):
                 continue
             if key in pending:
@@ -311,13 +312,20 @@ def _value_list(key: str, value: str | Sequence[str]) -> list[str]:
 def _options(body: Iterable[str]) -> Iterable[tuple[int, str, str]]:
     """Yields (line offset within the section, key, value) for each option."""
     for offset, line in enumerate(body):
-        if offset and not _is_blank_or_comment(line):
-            yield offset, *_key_and_value(line)
+        if offset and (option := _key_and_value(line))[0]:
+            yield offset, *option
 
 
-def _key_and_value(line: str) -> tuple[str, str]:
+def _read_option(line: str) -> tuple[str, str]:
+    """Returns a line's key and value, or an empty key for a blank line or a comment."""
+    if _is_blank_or_comment(line):
+        return "", ""
     key, written = key_and_value(line)
     return key, comments.split(key, written)[0]
+
+
+# Each new job makes all nodes read the whole file again, and most of its lines are alike.
+_key_and_value = TextMemo(_read_option).of
 
 
 def _value(key: str, written: str) -> str:

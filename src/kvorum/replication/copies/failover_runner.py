@@ -113,9 +113,10 @@ class Failovers:
         async with self._publishing:
             replicas = await asyncio.to_thread(self._receiver.replicas.existing)
             self._has_replicas = bool(replicas)
-            version = self._store.version
+            shared = contents.read_shared_storages(self._store)
             self._copies.keep_only({replica.job for replica in replicas})
-            copies = [copy for each in replicas if (copy := self._copies.of(each.job, (each, version)))]
+            unpromoted = (each for each in replicas if not primary.is_promoted(self._store, each))
+            copies = [copy for each in unpromoted if (copy := self._copies.of(each.job, (each, shared)))]
             newer = {c.job for c in copies if c.job in self._refusals and c.at != self._refusals[c.job].at}
             had_refusals = bool(self._refusals)
             self._refusals = {job: each for job, each in self._refusals.items() if job not in newer}
@@ -128,11 +129,9 @@ class Failovers:
                 for key, data in values.items():
                     await self._publish_value(key, data)
 
-    def _to_announce(self, job: str, state: tuple[Replica, int]) -> Announced | None:
-        replica, _store_version = state
-        if not primary.is_promoted(self._store, replica):
-            with contextlib.suppress(KvorumError):
-                return contents.copy_of(replica, contents.read_shared_storages(self._store))
+    def _to_announce(self, job: str, state: tuple[Replica, frozenset[str]]) -> Announced | None:
+        with contextlib.suppress(KvorumError):
+            return contents.copy_of(*state)
         return None
 
     async def _publish_value(self, key: str, data: bytes) -> None:
