@@ -45,6 +45,7 @@ from lab_tools.quorum_device import add_quorum_device
 from three_nodes import ThreeNodes, running_cluster, until
 
 from kvorum.blocks.nbd import NbdClient
+from kvorum.blocks.nbd_handshake import open_export
 from kvorum.lab import Lab
 from kvorum.lab.commands import cached_roots, find_deb
 from kvorum.lab.demo import DemoCluster
@@ -76,9 +77,7 @@ def reading(path: Path, export: str) -> Iterator[Callable[[int], None]]:
     """Yields a function that reads a block. For ``NbdClient``, QEMU would first look for holes."""
     with socket.socket(socket.AF_UNIX) as connection:
         connection.connect(str(path))
-        connection.recv(18, socket.MSG_WAITALL)
-        connection.sendall(struct.pack(">I8sII", 3, b"IHAVEOPT", 1, len(export)) + export.encode())
-        connection.recv(10, socket.MSG_WAITALL)
+        open_export(connection, export)
 
         def read(offset: int) -> None:
             connection.sendall(struct.pack(">IHHQQI", 0x25609513, 0, 0, 0, offset, BLOCK))

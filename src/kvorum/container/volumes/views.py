@@ -3,7 +3,7 @@
     async with views.mounted(config, {"rootfs": Export(socket, "rootfs")}) as view:
         await inside.copy(view.tree, target, log)
 
-The layers are: ext4 → NBD device, or loop device and nbdfuse → qcow2 overlay → export. The overlay takes
+The layers are: ext4 → loop device → NBD device or nbdfuse → qcow2 overlay → export. The overlay takes
 the writes with which ext4 replays its journal, and is thrown away. The mounts exist only in the namespace of
 a process (``views_main``), which ends with pvedaemon.
 

@@ -68,13 +68,14 @@ async def _mount(folder: Path, address: Path, backend: str, targets: Mapping[str
     with contextlib.ExitStack() as loops:
         if kernel_nbd.is_loaded():
             kernel_nbd.RECONNECT_S = 0  # nobody replaces the server, so requests must fail when it ends
-            found = {key: kernel_nbd.connect(f"{backend}.{key}", address, key) for key in targets}
+            files = {key: Path(kernel_nbd.connect(f"{backend}.{key}", address, key)) for key in targets}
         else:
             files = {key: _through_fuse(address, key, folder) for key in targets}
-            found = {
-                key: loops.enter_context(devices.loop(file, direct_io=True, lock=False))
-                for key, file in files.items()
-            }
+        # The page cache below a loop device reads ahead across files. ext4 would ask for each small file.
+        found = {
+            key: loops.enter_context(devices.loop(file, direct_io=False, lock=False))
+            for key, file in files.items()
+        }
         for key in sorted(targets, key=lambda key: len(targets[key])):
             try:
                 await ext4.superblock(found[key])
