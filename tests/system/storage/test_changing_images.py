@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import itertools
 import json
+import os
+import shlex
 import subprocess
 import threading
 from collections.abc import Iterator
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from skips import needs_qemu
@@ -73,6 +76,38 @@ async def test_a_lasting_fault_is_still_reported(image: Path) -> None:
         await operations.convert(
             image, "qcow2", ["-O", "raw", str(image.with_name("copy"))], snapshot="other"
         )
+    await inspection.inspect(image, "qcow2")
     image.write_bytes(image.read_bytes()[:4] + bytes(1000))
     with pytest.raises(NotADiskImage):
         await inspection.inspect(image, "qcow2")
+
+
+async def test_an_unchanged_image_is_inspected_once(image: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    first = await inspection.inspect(image, "qcow2")
+    monkeypatch.setattr(inspection.qemu_img, "run", None)
+    assert await inspection.inspect(image, "qcow2") == first
+
+
+@pytest.mark.parametrize(
+    "change",
+    [
+        "qemu-img snapshot -c new",
+        "qemu-img snapshot -d held",
+        "qemu-img rebase -u -F raw -b other",
+        "qemu-img amend -o lazy_refcounts=on",
+        "qemu-io -c 'truncate 8M'",
+        "qemu-io -c 'write 0 64k'",
+    ],
+)
+async def test_each_change_is_seen_also_if_the_files_times_stand_still(
+    image: Path, change: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def without_times(descriptor: int) -> SimpleNamespace:
+        facts = os.fstat(descriptor)
+        kept = {name: getattr(facts, name) for name in ("st_dev", "st_ino", "st_size", "st_blocks")}
+        return SimpleNamespace(**kept, st_mtime_ns=0, st_ctime_ns=0)
+
+    monkeypatch.setattr("kvorum.storage.images.changing.os", SimpleNamespace(fstat=without_times))
+    before = await inspection.inspect(image, "qcow2")
+    subprocess.run([*shlex.split(change), image], check=True)
+    assert await inspection.inspect(image, "qcow2") != before

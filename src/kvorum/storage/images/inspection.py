@@ -10,13 +10,14 @@ import asyncio
 import errno
 import os
 import re
+from functools import partial
 from pathlib import Path
 
 import msgspec
 
 from kvorum.storage.errors import NotADiskImage, StorageError, UnreadableImage
 from kvorum.storage.images import formats, qemu_img
-from kvorum.storage.images.changing import despite_new_snapshots
+from kvorum.storage.images.changing import LastLooks, despite_new_snapshots
 from kvorum.storage.images.protocol import has_file
 from kvorum.storage.model import Part
 
@@ -64,6 +65,9 @@ class ImageInfo(msgspec.Struct, frozen=True, kw_only=True, rename="kebab"):
         return isinstance(details, dict) and bool(details.get("corrupt"))
 
 
+_LAST_LOOKS = LastLooks[ImageInfo]()
+
+
 async def inspect(path: Path, format: str | None = None, *, timeout: float = INFO_TIMEOUT_S) -> ImageInfo:
     """Inspect an image file, without opening other files that it refers to.
 
@@ -74,7 +78,8 @@ async def inspect(path: Path, format: str | None = None, *, timeout: float = INF
         raise _not_absolute(path)
     if format != "qcow2" or not has_file(path):
         return await _inspect(path, format, timeout)
-    return await despite_new_snapshots(path, lambda: _inspect(path, format, timeout), _may_be_torn)
+    read = partial(despite_new_snapshots, path, partial(_inspect, path, format, timeout), _may_be_torn)
+    return await _LAST_LOOKS.of(path, read)
 
 
 def _not_absolute(path: Path) -> NotADiskImage:

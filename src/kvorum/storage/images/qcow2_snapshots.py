@@ -61,7 +61,7 @@ def find(path: Path, name: str) -> Snapshot:
 def table(path: Path) -> list[tuple[bytes, Snapshot]] | None:
     """Returns the snapshots with their names, or ``None`` if the file can't be read or is no qcow2 image."""
     try:
-        with path.open("rb") as file:
+        with open_to_read(path) as file:
             return list(_snapshots(path)) if file.read(len(_MAGIC)) == _MAGIC else None
     except (OSError, OverflowError, ValueError):
         return None
