@@ -14,6 +14,7 @@ from __future__ import annotations
 import argparse
 import asyncio
 import cProfile
+import gc
 import itertools
 import logging
 import os
@@ -170,6 +171,7 @@ async def main(counts: list[int], profiles: Path | None) -> None:
         node_qemu.use(patch, Path(folder))
         patch.setattr(three_nodes, "DEADLINE_S", 7200.0)
         async with running_cluster(Path(folder)) as cluster:
+            gc.freeze()  # as the daemons do after their start
             site = Site(cluster, profiles)
             for count in counts:
                 await site.grow(count)

@@ -253,9 +253,10 @@ class Crm:
         orders = [order for order in map(_order, _lines(orders_file)) if order is not None]
         constraints = changes.read(store).constraints(tuple(self._ballots.newest.votes))
         scheduler = self._facts.scheduler()
-        resources = self._facts.resources(
-            measured=scheduler.measured, silent_s=self._silent_s, record=stored.status
-        )
+        with self._facts.replicas.holding():
+            resources = self._facts.resources(
+                measured=scheduler.measured, silent_s=self._silent_s, record=stored.status
+            )
         for node, report in reports.lrm_reports(store).items():
             for sid in report.failed.keys() & resources.keys():
                 if resources[sid].node == node:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import math
 import time
-from collections.abc import Container
+from collections.abc import Container, Mapping, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
@@ -31,7 +31,7 @@ from kvorum.replication.records import age_limit, announcement, carried, content
 from kvorum.replication.records.contents import Announced, Needs
 from kvorum.replication.records.freshness import GRACE_S
 from kvorum.replication.records.freshness_reader import FreshnessReader
-from kvorum.replication.records.record import Failover
+from kvorum.replication.records.record import Failover, Record
 from kvorum.replication.records.replica import same_guest
 from kvorum.store import Edit, File, Operation, Rename, Store, Write
 
@@ -42,6 +42,7 @@ Coverage = frozenset[tuple[str, str, str, tuple[str, ...]]]
 ``node`` holds the replica, and ``job`` is the replication job's id. ``guest`` is a hash that distinguishes
 the guest from earlier guests with the same id. ``volumes`` has the names and ids of the original disks.
 """
+_ByNode = Mapping[str, Sequence[Announced]]
 
 
 class _NeedsInputs(NamedTuple):
@@ -62,12 +63,16 @@ class ReplicaFacts:
         self._freshness = FreshnessReader(store)
         self._shared = Memo(contents.shared_storages)
         self._needs: MemoEach[int, _NeedsInputs, Needs | None] = MemoEach(_needs)
+        self._ranks = MemoEach(_ranked)
+        self._disks = MemoEach(_held_disks)
+        self.holding = self._freshness.holding
         self._awaited: dict[int, tuple[Failover, set[str]]] = {}
         """The failovers whose outcome has not been reported yet, each with the guest's earlier ones."""
 
     def keep_only(self, vmids: Container[int]) -> None:
         """Drop what is cached about other guests."""
-        self._needs.keep_only(vmids)
+        for cache in (self._needs, self._ranks, self._disks):
+            cache.keep_only(vmids)
 
     def copies(self, vmid: int, file: File) -> dict[str, float] | None:
         """Returns the nodes that have a complete replica of a guest, as the value for ``Resource.copies``.
@@ -126,15 +131,7 @@ class ReplicaFacts:
         """
         if (needs := self.needs(vmid, file)) is None:
             return {}
-        by_node = {}
-        for node, copies in self._freshness.copies().get(vmid, {}).items():
-            held = (
-                {key: ReplicaDisk(volume) for key, volume in contents.held(needs, copy).items()}
-                for copy in copies
-                if same_guest(copy, needs)
-            )
-            by_node[node] = max(held, key=len, default={})
-        return by_node
+        return self._disks.of(vmid, (needs, self._freshness.copies().get(vmid, {})))
 
     def snapshots(self, config: GuestConfig, file: File, node: str) -> frozenset[str]:
         """Returns the snapshots that a guest would keep in a failover to a node's replica."""
@@ -219,14 +216,30 @@ class ReplicaFacts:
     def _complete(self, vmid: int, needs: Needs) -> dict[str, Announced]:
         return {node: copy for _, node, copy in self._ranked(vmid, needs)}
 
-    def _ranked(self, vmid: int, needs: Needs) -> list[tuple[float, str, Announced]]:
-        """Returns the complete replicas with their ranks and nodes, the newest last."""
+    def _ranked(self, vmid: int, needs: Needs) -> Sequence[tuple[float, str, Announced]]:
         announced = self._freshness.copies().get(vmid, {})
-        found = [
-            (node, copy) for node, own in announced.items() for copy in contents.complete(needs, vmid, own)
-        ]
-        ranks = primary.ranks(primary.stored(self._store, vmid), [copy for _, copy in found])
-        return sorted(((rank, *each) for rank, each in zip(ranks, found, strict=True)), key=lambda e: e[0])
+        return self._ranks.of(vmid, (needs, announced, primary.stored(self._store, vmid)))
+
+
+def _ranked(vmid: int, inputs: tuple[Needs, _ByNode, Record | None]) -> list[tuple[float, str, Announced]]:
+    """Returns the complete replicas with their ranks and nodes, the newest last."""
+    needs, announced, record = inputs
+    found = [(node, copy) for node, own in announced.items() for copy in contents.complete(needs, vmid, own)]
+    ranks = primary.ranks(record, [copy for _, copy in found])
+    return sorted(((rank, *each) for rank, each in zip(ranks, found, strict=True)), key=lambda e: e[0])
+
+
+def _held_disks(vmid: int, inputs: tuple[Needs, _ByNode]) -> dict[str, dict[str, ReplicaDisk]]:
+    needs, announced = inputs
+    by_node = {}
+    for node, copies in announced.items():
+        held = (
+            {key: ReplicaDisk(volume) for key, volume in contents.held(needs, copy).items()}
+            for copy in copies
+            if same_guest(copy, needs)
+        )
+        by_node[node] = max(held, key=len, default={})
+    return by_node
 
 
 def _needs(vmid: int, inputs: _NeedsInputs) -> Needs | None:

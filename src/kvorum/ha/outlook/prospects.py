@@ -89,7 +89,8 @@ class Prospects:
         if self._cache is None or self._cache[0] != key:
             constraints = changes.read(self._store).constraints(tuple(nodes))
             record = read_status(self._store)
-            resources = self._guests.resources(record=record)
+            with self._guests.replicas.holding():
+                resources = self._guests.resources(record=record)
             self._facts = Facts(nodes, resources, constraints, self._guests.scheduler())
             self._cache = key, self._predict(record, key.cluster)
         return self._cache[1]

@@ -20,6 +20,7 @@ from kvorum.core import ids, property_string
 from kvorum.core.entry_checks import BOOLEAN, DISABLE, Guard, Guards, corrections, no_value, read_as
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.core.memo import Memo
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section, SectionFile, duplicate_problem
 from kvorum.ha.fencing.fence_devices import (
@@ -148,9 +149,12 @@ class Found(Generic[T]):
     problems: tuple[Problem, ...] = ()
 
 
+_RESOURCES = Memo[tuple[str, HaFile], Found[Resource]](lambda inputs: _read(inputs[1], _resource))
+
+
 def resources(file: HaFile) -> Found[Resource]:
     """Returns the resources in ha/resources.cfg."""
-    return _read(file, _resource)
+    return _RESOURCES.of((file.file.render(), file))  # equal files may differ in their line numbers
 
 
 def rules(file: HaFile) -> Found[Rule]:

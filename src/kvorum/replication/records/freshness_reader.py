@@ -7,9 +7,10 @@ Any node can do so, also after the guest's node has died: the targets announce t
 from __future__ import annotations
 
 import contextlib
+import math
 import time
 import zlib
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 import msgspec
@@ -45,6 +46,17 @@ class _Disks(NamedTuple):
     excluded: tuple[str, ...]
 
 
+class _News(NamedTuple):
+    """What the nodes have published, and which of them are there."""
+
+    copies: Mapping[int, Mapping[str, Sequence[Announced]]]
+    errors: Mapping[str, Mapping[str, str]]
+    catch_ups: Mapping[str, Mapping[str, int]]
+    has_refusals: bool
+    online: Collection[str]
+    resting: Mapping[str, absences.Absence]
+
+
 class FreshnessReader:
     """Tells how fresh each replica is. It caches what it parses, so keep it for repeated calls."""
 
@@ -56,6 +68,10 @@ class FreshnessReader:
         self._catch_ups = Memo(_decode_catch_ups)
         self._jobs = Memo(_jobs_by_guest)
         self._paths: Memo[int, Mapping[str, str]] = Memo(self._read_paths)
+        self._judged: MemoEach[int, tuple[Guest, int], tuple[Freshness, ...]] = MemoEach(
+            lambda vmid, inputs: judge(*inputs)
+        )
+        self._held: _News | None = None
 
     def sources(self) -> list[Source]:
         """Returns the sources of the events that can change a replica's state, apart from its age."""
@@ -64,7 +80,9 @@ class FreshnessReader:
 
     def _read_paths(self, version: int) -> Mapping[str, str]:
         paths = self._store.guests()
-        self._disks.keep_only(set(map(int, paths)))
+        vmids = set(map(int, paths))
+        self._disks.keep_only(vmids)
+        self._judged.keep_only(vmids)
         return paths
 
     def of(self, vmid: int, now: float | None = None) -> tuple[Freshness, ...]:
@@ -73,31 +91,51 @@ class FreshnessReader:
 
     def of_each(self, vmids: Collection[int], now: float | None = None) -> dict[int, tuple[Freshness, ...]]:
         """Like ``of``, for many guests. It reads the published values only once."""
-        store, now = self._store, time.time() if now is None else now
-        all_jobs, copies = self._jobs.of(jobs(store)), self.copies()
+        now = time.time() if now is None else now
+        all_jobs, copies = self._jobs.of(jobs(self._store)), self.copies()
         found: dict[int, tuple[Freshness, ...]] = dict.fromkeys(vmids, ())
         if not (replicated := [vmid for vmid in vmids if vmid in all_jobs or vmid in copies]):
             return found
-        by_node, online = self._errors.of(self._published(ERRORS_KEY)), store.membership.online
-        catch_ups = self._catch_ups.of(self._published(CATCH_UP_KEY))
-        has_refusals = bool(store.published(announcement.REFUSALS_KEY))
-        resting = {n: each for n, each in absences.read_all(store).items() if each.back or each.excuses(now)}
+        news = self._held or self._news(now)
         for vmid in replicated:
-            guest_jobs, (node, disks, type) = all_jobs.get(vmid, []), self._source(vmid)
-            # The guest's node runs a job, and the target removes it.
-            errors = {
-                job.id: by_node.get(job.target if job.removing else node, {}).get(job.id, "")
-                for job in guest_jobs
-            }
-            guest = Guest(
-                vmid, node, disks.needs, disks.excluded, guest_jobs, copies.get(vmid, {}),
-                read_mark(store, vmid), errors, online,
-                announcement.refusals(store, vmid) if has_refusals else {}, primary.stored(store, vmid),
-                reports.of_node(store, node) if any(job.is_sync for job in guest_jobs) else {}, type,
-                catch_ups.get(node, {}), is_stale=not store.membership.quorate, absences=resting,
-            )  # fmt: skip
-            found[vmid] = judge(guest, now)
+            guest = self._guest(vmid, all_jobs.get(vmid, []), news)
+            found[vmid] = self._judged.of(vmid, (guest, math.ceil(now)))  # jobs are due at whole seconds
         return found
+
+    @contextlib.contextmanager
+    def holding(self) -> Iterator[None]:
+        """Read the published values once for all calls in the context, which must not wait for anything."""
+        before, self._held = self._held, self._news(time.time())
+        try:
+            yield
+        finally:
+            self._held = before
+
+    def _news(self, now: float) -> _News:
+        store = self._store
+        return _News(
+            self.copies(),
+            self._errors.of(self._published(ERRORS_KEY)),
+            self._catch_ups.of(self._published(CATCH_UP_KEY)),
+            bool(store.published(announcement.REFUSALS_KEY)),
+            store.membership.online,
+            {node: each for node, each in absences.read_all(store).items() if each.back or each.excuses(now)},
+        )
+
+    def _guest(self, vmid: int, guest_jobs: Sequence[Job], news: _News) -> Guest:
+        store, (node, disks, type) = self._store, self._source(vmid)
+        # The guest's node runs a job, and the target removes it.
+        errors = {
+            job.id: news.errors.get(job.target if job.removing else node, {}).get(job.id, "")
+            for job in guest_jobs
+        }
+        return Guest(
+            vmid, node, disks.needs, disks.excluded, guest_jobs, news.copies.get(vmid, {}),
+            read_mark(store, vmid), errors, news.online,
+            announcement.refusals(store, vmid) if news.has_refusals else {}, primary.stored(store, vmid),
+            reports.of_node(store, node) if any(job.is_sync for job in guest_jobs) else {}, type,
+            news.catch_ups.get(node, {}), is_stale=not store.membership.quorate, absences=news.resting,
+        )  # fmt: skip
 
     def _source(self, vmid: int) -> tuple[str, _Disks, GuestType]:
         """Returns the node that has a guest's disks, these disks, and the guest's type."""
@@ -113,7 +151,7 @@ class FreshnessReader:
 
     def copies(self) -> Mapping[int, Mapping[str, Sequence[Announced]]]:
         """Returns the restore points that the nodes announce, by guest and node."""
-        return self._copies.of(announcement.published(self._store))
+        return self._held.copies if self._held else self._copies.of(announcement.published(self._store))
 
     def of_job(self, job: Job, now: float | None = None) -> Freshness | None:
         """Returns the state of the replica on a job's target, or ``None`` if the job no longer exists."""
