@@ -153,6 +153,9 @@ class NodeView(Store):
     async def revision(self, path: str, number: int) -> Revision:
         return await self._shared.revision(path, number)
 
+    async def revisions(self, patterns: Sequence[str], below: int = 0) -> tuple[Revision, ...]:
+        return await self._shared.revisions(patterns, below)
+
     async def adopt(self, *, without_quorum: bool = False) -> None:
         await self._shared.adopt(without_quorum=without_quorum)
 

@@ -8,6 +8,8 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import AsyncIterator, Mapping, Sequence
+from fnmatch import fnmatchcase
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -87,10 +89,11 @@ class MemoryStore(Store):
     ) -> int:
         if not self._membership.quorate:
             raise NoQuorum(self._membership.reason or "no quorum")
-        changes, before = self._tree.apply(operations, expect, self._version + 1, time.time())
+        now = time.time()
+        changes, before = self._tree.apply(operations, expect, self._version + 1, now)
         self._version += 1
         for change, old in zip(changes, before, strict=True):
-            self._add_revision(change, old, who)
+            self._add_revision(change, old, who, now)
         for change in changes:
             for queue, prefix in self._watchers.items():
                 if change.path.startswith(prefix):
@@ -114,7 +117,7 @@ class MemoryStore(Store):
 
     async def history(self, path: str, limit: int = 100) -> tuple[Revision, ...]:
         revisions = [
-            replace(revision, before=None)
+            replace(revision, before=None, after=None, path="")
             for revision_path, revision in self._revisions
             if revision_path == path
         ]
@@ -126,17 +129,21 @@ class MemoryStore(Store):
                 return revision
         raise KvorumError(f"the history of '{path}' has no revision {number} on this node: it does not exist")
 
+    async def revisions(self, patterns: Sequence[str], below: int = 0) -> tuple[Revision, ...]:
+        earlier = reversed(self._revisions[: below - 1 if below else None])
+        matching = (each for path, each in earlier if any(fnmatchcase(path, one) for one in patterns))
+        return tuple(islice(matching, 3))  # so that transactions span pages
+
     async def adopt(self, *, without_quorum: bool = False) -> None:
         if (old := self._membership).adoptable or old.forced:
             self.set_membership(replace(old, quorate=True, reason="", adoptable=False, forced=False))
 
-    def _add_revision(self, change: Change, old: File | None, who: str) -> None:
+    def _add_revision(self, change: Change, old: File | None, who: str, now: float) -> None:
         if change.file is not None or old is not None:
             number, data = len(self._revisions) + 1, old.data if old else None
             size = None if data is None else len(data)
-            revision = Revision(
-                number, time.time(), change.version, who, self.writer or self._node, size, data
-            )
+            node, after = self.writer or self._node, change.file.data if change.file else None
+            revision = Revision(number, now, change.version, who, node, size, data, change.path, after)
             self._revisions.append((change.path, revision))
 
     async def hold(self, name: str, owner: str, seconds: float) -> float:

@@ -126,6 +126,7 @@ FILES = (
         RESOURCES,
         check=partial(checks.problems, RESOURCES),
         lists=(Listed("/cluster/ha/resources", "sid"),),
+        report=str,
         defines={
             Named.HA_RESOURCE: lambda text: config.resources(HaFile.parse(RESOURCES, text or "")).entries
         },
@@ -135,6 +136,7 @@ FILES = (
         RULES,
         check=partial(checks.problems, RULES),
         lists=(Listed("/cluster/ha/rules", "rule"),),
+        report=str,
         rename_node=_RULE_NODES.rename,
         remove_node=_RULE_NODES.remove,
         remove_guest=_remove_from_rules,

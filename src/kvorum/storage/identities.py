@@ -27,6 +27,7 @@ from kvorum.storage import names
 from kvorum.storage.model import Volume
 from kvorum.store import Edit, File, Store, edit_files
 
+FOLDER = "identities"
 ORIGINAL = "0"
 """The identity of a VM that has no file: it is older than the identities, or was written by hand."""
 _TOKEN = re.compile(r"(\d{1,12})(?:-[0-9a-f]{16})?", re.ASCII)
@@ -69,7 +70,7 @@ class VmIdentity:
 
 def path(vmid: int) -> str:
     """Returns the path of a VM's file in the store."""
-    return f"identities/{vmid}"
+    return f"{FOLDER}/{vmid}"
 
 
 def new_token() -> str:

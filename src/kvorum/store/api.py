@@ -310,6 +310,14 @@ class Store(ABC):
         """
 
     @abstractmethod
+    async def revisions(self, patterns: Sequence[str], below: int = 0) -> tuple[Revision, ...]:
+        """Returns a page of the revisions of all files that match a shell pattern, newest first.
+
+        Each has its path and both contents. For the next page, pass the last revision's number as ``below``.
+        An empty page is the end. Raises ``KvorumError`` if the history can't be read.
+        """
+
+    @abstractmethod
     async def adopt(self, *, without_quorum: bool = False) -> None:
         """Declare the missing members lost and continue with this partition's history (``pvecm adopt``).
 

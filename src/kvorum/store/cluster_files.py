@@ -103,7 +103,10 @@ class ClusterFile:
     defines: Mapping[Named, Callable[[str | None], Iterable[str]]] = field(default_factory=dict)
     """Returns the names of the objects in this file, for other files' checks. A missing file is ``None``."""
     report: Callable[[str], str] | None = None
-    """Returns the text for the node's report, without secrets. ``str`` shows the whole file."""
+    """Returns the text for the node's report, without secrets. ``str`` shows the whole file.
+
+    If the file also has a ``check``, the list of changes compares these texts.
+    """
     rename_node: Callable[[str, str, str], str] | None = None
     """Returns the text with a node's new name. The further arguments are the old and the new name."""
     remove_node: Callable[[str, RemovedNode], str | None] | None = None

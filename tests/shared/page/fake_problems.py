@@ -37,6 +37,14 @@ async def log(request: web.Request) -> web.Response:
     return data([source | {"id": f"{uid}:pve", "uid": uid} | entry for uid, entry in enumerate(entries)])
 
 
+async def changes(request: web.Request) -> web.Response:
+    source = {"time": 1_773_435_604, "user": "anna@pve", "vmid": 100}
+    memory = {"key": "memory", "old": "512", "new": "256"}
+    return data(
+        [source | {"version": 2, "items": [memory]}, source | {"version": 1, "event": "created", "items": []}]
+    )
+
+
 async def failures(request: web.Request) -> web.Response:
     vmid = request.query.get("vmid")
     rows = [{"time": 1_773_435_604, **row} for row in request.app[WORLD].ha.failures]
@@ -69,6 +77,7 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(f"{api}/cluster/problems", problems)
     app.router.add_post(f"{api}/cluster/problems", problems)
     app.router.add_get(f"{api}/cluster/log", log)
+    app.router.add_get(f"{api}/kvorum/cluster/changes", changes)
     app.router.add_get(f"{api}/kvorum/cluster/failures", failures)
     app.router.add_get(f"{api}/kvorum/cluster/rescues", rescues)
     app.router.add_get(f"{api}/version", version)

@@ -344,6 +344,8 @@ def test_an_ova_becomes_a_guest_and_the_activity_shows_it(root: Page, api: Api, 
     assert config[config["boot"].removeprefix("order=")].startswith("local:100/")
     open_section(root, "Activity", "Cluster log")
     expect(root.get_by_role("region", name="Cluster log")).to_contain_text("Ended: Create VM 100 (OK)")
+    open_section(root, "Activity", "Changes")
+    expect(root.get_by_role("region", name="Changes")).to_contain_text("Created")
 
 
 def test_the_system_log_is_filtered_and_goes_back_in_time(root: Page) -> None:
@@ -437,5 +439,5 @@ def test_an_auditor_sees_every_setting_and_can_change_none(browser: Browser, nod
         for button in page.locator("#main .kv-panel > header button").all():
             expect(button).to_be_disabled()
     open_section(page, "Activity")
-    expect(page.get_by_role("tab")).to_have_text(["Tasks", "Cluster log"])
+    expect(page.get_by_role("tab")).to_have_text(["Tasks", "Changes", "Cluster log"])
     page.close()

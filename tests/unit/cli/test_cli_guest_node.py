@@ -45,6 +45,7 @@ def run(line: str) -> int:
         ("pvesr status --guest db", "/nodes/n2/replication"),
         ("pvesr boot-test db-0", "/kvorum/nodes/n3/replicas/100-0/boot-test"),
         ("qm status db --node n3", "/nodes/n3/qemu/100/status/current"),
+        ("pvecm changes db", "/kvorum/cluster/changes"),
         ("vzdump db", "/nodes/n2/vzdump"),
         ("vzdump db --node n3", "/nodes/n3/vzdump"),
     ],

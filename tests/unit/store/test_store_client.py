@@ -206,6 +206,25 @@ async def test_a_files_history_is_listed_and_a_change_is_undone(paths: Paths) ->
         assert await client.history("never") == ()
 
 
+async def test_the_revisions_of_several_files_come_in_pages_with_both_contents(
+    paths: Paths, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("kvorum.store.disk.revisions.PAGE_REVISIONS", 3)
+    async with store(paths), StoreClient(paths.store_socket) as client:
+        for path, data in (("a.conf", b"one"), ("other", b"x"), ("a.conf", b"")):
+            await client.write(path, data)
+        await client.transact([Rename("a.conf", "b.conf")])
+        await client.write("a.conf", b"again")
+        first = await client.revisions(["*.conf", "never"])
+        second = await client.revisions(["*.conf"], first[-1].number)
+        assert await client.revisions(["*.conf"], second[-1].number) == ()
+    found = [(each.path, each.before, each.after) for each in (*first, *second)]
+    assert found[0] == ("a.conf", None, b"again")
+    assert {*found[1:3]} == {("a.conf", b"", None), ("b.conf", None, b"")}
+    assert found[3:] == [("a.conf", b"one", b""), ("a.conf", None, b"one")]
+    assert not any(each.is_fetched for each in first)
+
+
 @pytest.mark.parametrize("number", [0, -1, 99999])
 async def test_restoring_an_unknown_revision_changes_nothing(paths: Paths, number: int) -> None:
     async with store(paths), StoreClient(paths.store_socket) as client:

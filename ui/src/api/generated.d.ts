@@ -1614,6 +1614,18 @@ export interface Answers {
       failed?: number;
     }>;
   };
+  "GET /kvorum/cluster/changes": {
+    data: Array<{
+      version: number;
+      time: number;
+      user?: string;
+      vmid?: number;
+      file?: string;
+      event?: "created" | "destroyed";
+      items: Array<{ key: string; old?: string; new?: string }>;
+      omitted?: number;
+    }>;
+  };
   "GET /kvorum/cluster/clock": { data: number };
   "POST /kvorum/cluster/expected": { data: null };
   "GET /kvorum/cluster/failures": {

@@ -1,4 +1,4 @@
-/** The requests for the cluster's log and the nodes' journals. Both have no events, so they are polled. */
+/** The requests for the cluster's log, its changes and the nodes' journals. They have no events, so they are polled. */
 
 import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import type { Row } from "./answers";
@@ -16,6 +16,17 @@ export const useClusterLogRows = () =>
     queryKey: ["cluster log"],
     queryFn: () => call("GET", "/cluster/log", { max: 1000 }),
     refetchInterval: POLL_MS,
+  });
+
+export type Change = Row<"/kvorum/cluster/changes">;
+
+/** An answer may read three nodes' whole histories, so this asks only once a minute. */
+export const useChanges = () =>
+  useQuery({
+    queryKey: ["changes"],
+    queryFn: () => call("GET", "/kvorum/cluster/changes", { limit: 500 }),
+    refetchInterval: 60_000,
+    refetchOnMount: "always",
   });
 
 /** Returns the last `count` lines before `until` (Unix seconds), the newest first. */

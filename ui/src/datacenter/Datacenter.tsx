@@ -26,6 +26,7 @@ const SnapshotJobsTab = laterView(async () => (await import("../snapshots/JobsTa
 const JobsTab = laterView(async () => (await import("../backup/JobsTab")).JobsTab);
 const JobsOverview = laterView(async () => (await import("../replication/JobsOverview")).JobsOverview);
 const HaTab = laterView(async () => (await import("../ha/HaTab")).HaTab);
+const ChangesTab = laterView(async () => (await import("../logs/ChangesTab")).ChangesTab);
 const ClusterLogTab = laterView(async () => (await import("../logs/ClusterLogTab")).ClusterLogTab);
 const JournalTab = laterView(async () => (await import("../logs/Journal")).JournalTab);
 const UsersTab = laterView(async () => (await import("../access/UsersTab")).UsersTab);
@@ -88,6 +89,7 @@ export function Datacenter({ cluster, route }: { cluster: Cluster; route: Datace
     tasks: () => (
       <TasksPanel scope={{ nodes: nodeNames(false), offline: nodeNames(true) }} emptyText={t.tasks.none} />
     ),
+    changes: () => <ChangesTab cluster={cluster} />,
     log: () => <ClusterLogTab />,
     journal: () => <JournalTab cluster={cluster} />,
     cluster: () => <ClusterTab cluster={cluster} />,

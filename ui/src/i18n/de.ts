@@ -103,6 +103,7 @@ export const de: Dictionary = {
     tokens: "API-Tokens",
     certificates: "Zertifikate",
     updates: "Updates",
+    changes: "Änderungen",
     log: "Cluster-Log",
     output: "Log",
     journal: "Systemlog",

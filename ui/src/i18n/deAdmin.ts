@@ -249,6 +249,15 @@ export const deAdmin: Shape<typeof enAdmin> = {
     onlyRoot: "Nur root@pam kann das Zertifikat erneuern.",
     download: "Herunterladen",
   },
+  changes: {
+    object: "Gast oder Datei",
+    change: "Änderung",
+    created: "Angelegt",
+    destroyed: "Gelöscht",
+    omitted: (count) => `und ${count} weitere`,
+    unknownUser: "Unbekannt: Dieser Knoten war nicht erreichbar",
+    empty: "In den letzten sieben Tagen wurde nichts geändert.",
+  },
   logs: {
     loggedIn: (user) => `${user} hat sich angemeldet`,
     started: (task) => `Gestartet: ${task}`,

@@ -100,6 +100,7 @@ export const en = {
     permissions: "Permissions",
     tokens: "API tokens",
     certificates: "Certificates",
+    changes: "Changes",
     log: "Cluster log",
     output: "Log",
     journal: "System log",

@@ -245,6 +245,15 @@ export const enAdmin = {
     onlyRoot: "Only root@pam can renew the certificate.",
     download: "Download",
   },
+  changes: {
+    object: "Guest or file",
+    change: "Change",
+    created: "Created",
+    destroyed: "Deleted",
+    omitted: (count: number) => `and ${count} more`,
+    unknownUser: "Unknown: this node was away",
+    empty: "Nothing has changed in the last seven days.",
+  },
   logs: {
     loggedIn: (user: string) => `${user} logged in`,
     started: (task: string) => `Started: ${task}`,

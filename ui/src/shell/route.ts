@@ -15,7 +15,7 @@ const SECTIONS = {
   storage: ["storage"],
   networks: ["networks"],
   protection: ["coverage", "snapshots", "backups", "replication", "ha"],
-  activity: ["tasks", "log", "journal"],
+  activity: ["tasks", "changes", "log", "journal"],
   access: ["users", "permissions", "tokens", "realms", "pools"],
   settings: ["cluster", "firewall", "notifications", "metrics", "mappings", "certificates", "options"],
 } as const;

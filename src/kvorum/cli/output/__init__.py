@@ -41,6 +41,7 @@ _PRINTERS = {
     "config history": "history:rows",
     "config content": "history:content",
     "config diff": "history:diff",
+    "pvecm changes": "history:changes",
     "join token": "join_token:made",
     "pvesr copies": "jobs:copies",
     "pvesr list": "jobs:replications",

@@ -1,11 +1,13 @@
-"""The output formats of ``pvecm config`` commands."""
+"""The output formats of ``pvecm config`` commands and of ``pvecm changes``."""
 
 from __future__ import annotations
 
 import time
+from typing import Any
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.boxes import table
+from kvorum.cli.output.links import columns
 
 
 def rows(value: object, presentation: Presentation) -> str:
@@ -44,3 +46,26 @@ def content(value: object, presentation: Presentation) -> str:
 def diff(value: object, presentation: Presentation) -> str:
     """Returns the output of ``pvecm config diff``: a unified diff, or nothing if there is no difference."""
     return str(value["diff"]) if isinstance(value, dict) else table(value, presentation)
+
+
+def changes(value: Any, presentation: Presentation) -> str:
+    """Returns a line for each change, oldest first, so that the newest stays on the screen."""
+    arrow = "→" if presentation.box else "->"
+
+    def item(each: dict[str, str]) -> str:
+        if "old" in each and "new" in each:
+            return f"{each['key']} {each['old']} {arrow} {each['new']}"
+        return f"+ {each['key']} {each['new']}" if "new" in each else f"- {each['key']} {each['old']}"
+
+    lines = [
+        [
+            time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(row["time"])),
+            row.get("user", "(while this node was away)") or "-",
+            str(row.get("vmid") or row["file"]),
+            row.get("event") or "; ".join(map(item, row["items"])),
+        ]
+        for row in reversed(value)
+    ]
+    for line, row in zip(lines, reversed(value), strict=True):
+        line[-1] += f"; and {row['omitted']} more" if "omitted" in row else ""
+    return columns(lines) if lines else "No changes in the last seven days.\n"

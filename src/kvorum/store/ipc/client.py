@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import AsyncIterator, Iterable, Mapping, Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Self
 
@@ -200,7 +200,7 @@ class StoreClient(Store):
 
         Raises ``KvorumError`` if they can't be read, and ``NoQuorum`` if pve-cluster is not running.
         """
-        return await self._request_history(path, 0, limit)
+        return await self._request_history(lambda id: messages.ReadHistory(id, path, 0, limit))
 
     async def revision(self, path: str, number: int) -> Revision:
         """Returns one recorded change of ``path``, with the content that the file had before the change.
@@ -208,12 +208,17 @@ class StoreClient(Store):
         Raises ``KvorumError`` if this node has no revision with this ``number``.
         """
         # No revision has the number 0. The server would take it as a request for the list, without contents.
-        revisions = await self._request_history(path, number, 1) if number else ()
+        revisions: tuple[Revision, ...] = ()
+        if number:
+            revisions = await self._request_history(lambda id: messages.ReadHistory(id, path, number, 1))
         if not revisions:
             raise KvorumError(
                 f"the history of '{path}' has no revision {number} on this node: it does not exist"
             )
         return revisions[0]
+
+    async def revisions(self, patterns: Sequence[str], below: int = 0) -> tuple[Revision, ...]:
+        return await self._request_history(lambda id: messages.ReadRevisions(id, tuple(patterns), below))
 
     def published(self, key: str) -> Mapping[str, bytes]:
         return self._values.of(key)
@@ -244,10 +249,12 @@ class StoreClient(Store):
         except TimeoutError:
             raise NoQuorum("the store (pve-cluster) does not answer; nothing was changed") from None
 
-    async def _request_history(self, path: str, number: int, limit: int) -> tuple[Revision, ...]:
+    async def _request_history(
+        self, request: Callable[[int], messages.ReadHistory | messages.ReadRevisions]
+    ) -> tuple[Revision, ...]:
         writer = await self._wait_connected(_GRACE_SECONDS)
         self._last_request_id += 1
-        message = messages.ReadHistory(self._last_request_id, path, number, limit)
+        message = request(self._last_request_id)
         await self._request(writer, message, _HISTORY_SECONDS + _GRACE_SECONDS)
         return self._histories.pop(message.id)
 
@@ -258,6 +265,7 @@ class StoreClient(Store):
         | messages.PublishValue
         | messages.Adopt
         | messages.ReadHistory
+        | messages.ReadRevisions
         | messages.Hold,
         timeout: float,
     ) -> int:

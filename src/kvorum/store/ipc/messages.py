@@ -65,6 +65,14 @@ class ReadHistory(msgspec.Struct, frozen=True, array_like=True, tag=5):
     limit: int = msgspec.field(default=100, name="most")
 
 
+class ReadRevisions(msgspec.Struct, frozen=True, array_like=True, tag=7):
+    """Requests a page of ``Store.revisions``. The answer is ``History``, or ``Reply`` with an error."""
+
+    id: int
+    patterns: tuple[str, ...]
+    below: int
+
+
 class Hold(msgspec.Struct, frozen=True, array_like=True, tag=6):
     """Claims, renews or releases a lease. The answer is ``Leased``, or ``Reply`` with an error."""
 
@@ -144,10 +152,18 @@ class Revision(msgspec.Struct, frozen=True, array_like=True):
     """The file's size in bytes before the change, or ``None`` if the file did not exist."""
     before: bytes | None = None
     """The content before the change, if it was requested."""
+    path: str = ""
+    after: bytes | None = None
+    """Only ``Store.revisions`` sets these two."""
+
+    @property
+    def is_fetched(self) -> bool:
+        """Whether this sums up the changes that the node has missed. No node has made such a change."""
+        return not self.node
 
 
 class History(msgspec.Struct, frozen=True, array_like=True, tag=7):
-    """The answer to ``ReadHistory``, newest first."""
+    """The answer to ``ReadHistory`` or ``ReadRevisions``, newest first."""
 
     id: int
     revisions: tuple[Revision, ...]
@@ -166,7 +182,7 @@ class Holders(msgspec.Struct, frozen=True, array_like=True, tag=9):
     owners: dict[str, str]
 
 
-ClientMessage: TypeAlias = Hello | Transact | PublishValue | Adopt | ReadHistory | Hold
+ClientMessage: TypeAlias = Hello | Transact | PublishValue | Adopt | ReadHistory | Hold | ReadRevisions
 ServerMessage: TypeAlias = Welcome | Snapshot | Changes | Members | Value | Reply | History | Leased | Holders
 
 _encoder = msgspec.msgpack.Encoder()

@@ -27,7 +27,7 @@ from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import running
 from kvorum.store.api import File
-from kvorum.store.disk.revisions import read_history
+from kvorum.store.disk.revisions import read_history, read_revisions
 from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY
 from kvorum.store.group.membership import MembershipSource
 from kvorum.store.ipc import messages as stream
@@ -57,7 +57,7 @@ _UNSUPPORTED_TEXT = (
     "nothing was changed. Run: systemctl restart pve-cluster"
 )
 
-_Request: TypeAlias = stream.Transact | stream.Adopt | stream.ReadHistory | stream.Hold
+_Request: TypeAlias = stream.Transact | stream.Adopt | stream.ReadHistory | stream.ReadRevisions | stream.Hold
 
 
 class _Client:
@@ -297,7 +297,9 @@ class Server:
             return
         if not client.trusted and not self._admits_viewer(message):
             action = (
-                "read a file's history" if isinstance(message, stream.ReadHistory) else "change the store"
+                "read a file's history"
+                if isinstance(message, stream.ReadHistory | stream.ReadRevisions)
+                else "change the store"
             )
             client.send(stream.frame(stream.Reply(message.id, 0, "error", f"only root may {action}")))
             return
@@ -343,6 +345,14 @@ class Server:
                     await self._settle(path)
                     revisions = await asyncio.to_thread(
                         read_history, self._driver.database, path, revision, limit
+                    )
+                    client.send(stream.frame(stream.History(number, revisions)))
+                    return
+                case stream.ReadRevisions(number, patterns, below):
+                    if not below:
+                        await self._settle("/etc/pve")
+                    revisions = await asyncio.to_thread(
+                        read_revisions, self._driver.database, patterns, below
                     )
                     client.send(stream.frame(stream.History(number, revisions)))
                     return
