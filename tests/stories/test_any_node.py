@@ -27,6 +27,9 @@ async def test_a_guest_is_found_by_its_id_or_its_unique_name(three_nodes: ThreeN
     await cluster.store.write("nodes/n3/lxc/200.conf", b"hostname: web\n")
     assert await locate("db") == await locate("100") == (100, "n2")
     assert await locate("web", type="qemu") == (200, "n3")
+    for action in ("push", "pull"):  # these stay on the caller's node
+        with pytest.raises(KvorumError, match="CT 200 is on node 'n3'"):
+            await cluster.call("POST", f"/kvorum/nodes/n1/lxc/200/{action}", {"file": "/a", "path": "/b"})
     assert await locate("999") == (999, "n1")
     assert await locate("100", user="anna@pve") == (100, "n1")
     with pytest.raises(KvorumError, match="no guest has the name 'db'"):

@@ -8,6 +8,7 @@ from pathlib import Path
 from pydantic import Field
 
 from kvorum.container.inside import transfer
+from kvorum.core.guest_types import GuestType
 from kvorum.interface import Command, Context, RootOnly, TaskLog, Where, Work, method
 from kvorum.lifecycle.container_runner import ContainerRunner
 from kvorum.lifecycle.manager import GuestManager
@@ -50,6 +51,8 @@ async def pull(ctx: Context, p: FileParameters) -> Work:
 
 
 def _work(ctx: Context, type: str, vmid: int, copy: Callable[[int], Awaitable[None]]) -> Work:
+    # The file is local, so the command does not follow its container. This error names the right node.
+    ctx.service(GuestManager).check_known(vmid, GuestType.CONTAINER)
     runner = ctx.service(ContainerRunner)
     runner.require(vmid)
 
