@@ -34,7 +34,6 @@ COMMANDS: Mapping[str, Mapping[str, str]] = {
     "pvecm": {
         "status": "show the nodes and the quorum",
         "guests": "list the guests of all nodes",
-        "changes": "list who changed what",
         "protection": "show how each guest is protected",
         "protect": "set up replicas, HA and backups",
         "needs": "say that it needs no HA or backup",

@@ -242,6 +242,7 @@ async def test_the_report_shows_the_main_files_and_no_secrets(tmp_path: Path) ->
     assert [path for path, _ in CLUSTER_FILES.report(store)] == [
         "storage.cfg", "datacenter.cfg", "corosync.conf", "replication.cfg", "jobs.cfg",
         "virtual-guest/cpu-models.conf", "mapping/pci.cfg", "mapping/usb.cfg", "mapping/directory.cfg",
+        "ha/resources.cfg", "ha/rules.cfg",
         "firewall/cluster.fw", "nodes/n1/host.fw", "sdn/zones.cfg", "sdn/vnets.cfg", "sdn/subnets.cfg",
         "sdn/.running-config", "sdn/forwards.cfg", "sdn/gateways.json", "status.cfg",
     ]  # fmt: skip
