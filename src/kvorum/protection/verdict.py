@@ -250,7 +250,7 @@ def _record_of(job: Job, overall: BackupState) -> BackupState:
     own = overall.jobs.get(job.id) or BackupState()
     if own.last_success or (overall.storage and job.storage not in ("", overall.storage)):
         return own
-    if job.has_folder and overall.storage:
+    if (job.has_folder and overall.storage) or (job.storage and overall.ended and not overall.storage):
         return own
     return structs.replace(overall, covered_since=own.covered_since, last_failure=own.last_failure, jobs={})
 
@@ -362,7 +362,7 @@ def _doubt(facts: Facts, stock: Stock, newest: int) -> Statement | None:
     for place in (stock.place(job.storage, facts.node) for job in jobs if job.storage):
         if place not in stock.listed_at:
             return unknown(place, stock.silent.get(place, Silence.UNUSABLE))
-    if newest >= record.last_success - _SAME_BACKUP_S:
+    if newest >= record.last_success - _SAME_BACKUP_S or (newest and _is_extra(record, jobs)):
         return None
     if record.storage:
         place = stock.place(record.storage, record.node)
@@ -375,6 +375,16 @@ def _doubt(facts: Facts, stock: Stock, newest: int) -> Statement | None:
     # A record without an end does not say where the backup went.
     places = sorted(stock.silent, key=lambda place: (place.node != facts.node, place))
     return unknown(places[0], stock.silent[places[0]]) if places else None
+
+
+def _is_extra(record: BackupState, jobs: Sequence[Job]) -> bool:
+    """Returns whether the last backup was made by hand, in a place to which none of the jobs writes."""
+    return bool(jobs) and all(
+        (own := record.jobs.get(job.id)) is not None
+        and own.last_success < record.last_success
+        and (job.storage or own.storage) not in ("", record.storage)
+        for job in jobs
+    )
 
 
 def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> Iterator[Statement]:

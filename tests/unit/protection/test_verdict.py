@@ -94,6 +94,7 @@ def test_a_guest_with_all_three_is_fine() -> None:
 
 
 LOCAL = {"jobs": [NIGHTLY._replace(storage="usb")], "record": BackupState(1, LAST, 0, LAST, "usb", "n3")}
+IN_FOLDER = {"record": BackupState(1, LAST, 0, LAST)}
 BACKUPS = {
     "deleted": (stock({}), {}, "backup-missing"),
     "of an earlier guest": (stock(), {"token": "2-b", "record": BackupState(NOW)}, "backup-pending"),
@@ -119,7 +120,8 @@ BACKUPS = {
     "on a former node": (stock({"n3/usb": [BACKUP]}), LOCAL, "backup-ok"),
     "on a lost node": (stock({"n3/usb": [BACKUP]}, offline="n3"), LOCAL, "backup-unknown offline"),
     "somewhere": (stock({}, offline="n3"), {"record": BackupState(1, LAST)}, "backup-unknown offline"),
-    "in a folder": (stock({}), {"record": BackupState(1, LAST, 0, LAST)}, "backup-unknown folder"),
+    "in a folder": (stock({}), IN_FOLDER | {"jobs": []}, "backup-unknown folder"),
+    "in a folder, but not in the job's storage": (stock({}), IN_FOLDER, "backup-pending"),
 }
 
 
@@ -434,3 +436,27 @@ def test_a_device_that_a_failover_leaves_behind_is_a_gap() -> None:
     assert behind(container, "nodes/n1/lxc/100.conf", ha=target) == [
         "a failover leaves dev1 (/dev/ttyUSB0) behind"
     ]
+
+
+@pytest.mark.parametrize("storage", ["", "usb"], ids=["a folder", "a dead storage"])
+@pytest.mark.parametrize("days", [0, 3], ids=["in time", "overdue"])
+@pytest.mark.parametrize("has_run", [True, False])
+def test_a_further_backup_by_hand_that_no_storage_lists_changes_no_verdict(
+    storage: str, days: int, has_run: bool
+) -> None:
+    found, job = stock({"n2/nas": [older(days)]}, dead="usb"), NIGHTLY._replace(id="nightly")
+    nightly = msgspec.structs.replace(RECORD, last_success=LAST - days * DAY, ended=LAST - days * DAY + 60)
+    jobs = {"nightly": nightly if has_run else BackupState(RECORD.covered_since)}
+    before = verdict(found, jobs=[job], record=msgspec.structs.replace(nightly, jobs=jobs))
+    by_hand = BackupState(RECORD.covered_since, NOW - 90, 0, NOW - 60, storage, "n1", jobs=jobs)
+    after = verdict(found, jobs=[job], record=by_hand)
+    assert (after.level, after.backup[0].code) == (before.level, before.backup[0].code)
+
+
+@pytest.mark.parametrize("has_folder", [True, False], ids=["its own", "the node's default"])
+def test_a_job_that_writes_to_a_folder_stays_unknown_beside_an_older_backup(has_folder: bool) -> None:
+    own = BackupState(1, LAST, 0, LAST + 60)
+    job = Job(NIGHTLY.event, has_folder=has_folder, id="nightly")
+    record = msgspec.structs.replace(own, jobs={"nightly": own})
+    first = verdict(stock({"n2/nas": [older(3)]}), jobs=[job], record=record).backup[0]
+    assert (first.code, first.cause) == (Code.BACKUP_UNKNOWN, "folder")
