@@ -10,6 +10,9 @@ from guest_copies import LOCAL, power
 from three_nodes import TaskFailed, ThreeNodes, until
 from way_back import go_back, undo
 
+from kvorum.cli.arguments import Presentation
+from kvorum.cli.failures import CommandFailure
+from kvorum.cli.output.timeline import listing
 from kvorum.cli.timeline import plan
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.lifecycle import power as lifecycle
@@ -193,6 +196,8 @@ async def test_twins_are_one_entry_for_those_who_may_see_them_and_gaps_are_named
         twin.write_bytes(file.read_bytes())
     await grant(nodes, "/vms/100", "PVEVMUser", is_new=True)
     assert await places(user="anna@pve") == []
+    assert "no right" in listing(await nodes.call("GET", PATH, user="anna@pve"), Presentation())
+    assert "hidden" not in await nodes.call("GET", PATH)
     await grant(nodes, "/storage/local", "PVEDatastoreUser")
     assert await places(user="anna@pve") == [["n1", "n2"]]
     await act(nodes, "delete", "backup", place="n2")
@@ -206,6 +211,34 @@ async def test_twins_are_one_entry_for_those_who_may_see_them_and_gaps_are_named
     monkeypatch.setattr(nodes["n1"].service(Storages), "content", hang)
     monkeypatch.setattr(reader, "ANSWER_S", 0.2)
     assert {"storage": "shared", "reason": "silent"} in (await nodes.call("GET", PATH))["unseen"]
+
+
+async def test_a_snapshot_that_stays_on_a_removed_storage_is_offered_only_for_deletion(
+    three_nodes: ThreeNodes,
+) -> None:
+    async def entry() -> Any:
+        return (await nodes.call("GET", PATH))["entries"][0]
+
+    nodes = three_nodes
+    small = {"type": "dir", "storage": "small", "path": f"{nodes.root}/small", "content": "images"}
+    await nodes.call("POST", "/storage", small)
+    await nodes.create(100, scsi0="small:0.001,format=qcow2")
+    await nodes.run("POST", f"{nodes.vm(100)}/snapshot", {"snapname": "old"})
+    task = await nodes.run("POST", f"{nodes.vm(100)}/move_disk", {"disk": "scsi0", "storage": "local"})
+    assert "these snapshots stay on storage 'small': old" in task.log
+    await nodes.call("DELETE", "/storage/small")
+    assert ((await entry())["actions"], (await entry())["removed_storages"]) == (["delete"], ["small"])
+    assert "needs the removed storage 'small'" in listing(await nodes.call("GET", PATH), Presentation())
+    for action in ("go-back", "clone", "delete"):
+        with pytest.raises((KvorumError, CommandFailure), match="needs the removed storage 'small'"):
+            await act(nodes, action, "snapshot")
+    await nodes.call("POST", "/storage", small)
+    assert "go-back" in (await entry())["actions"]
+    await nodes.call("DELETE", "/storage/small")
+    with pytest.raises(TaskFailed, match="--force 1"):
+        await nodes.run("DELETE", f"{nodes.vm(100)}/snapshot/old")
+    await act(nodes, "delete", "snapshot", force="1")
+    assert not (await nodes.call("GET", PATH))["entries"]
 
 
 async def test_a_restore_marks_a_damaged_backup_and_the_next_takes_its_twin(three_nodes: ThreeNodes) -> None:

@@ -237,6 +237,10 @@ class _Run:
             from kvorum.cli.selftest_question import confirmation
 
             parameters |= confirmation(client, parameters)
+        if (entry.program, entry.name) == ("pvesm", "remove") and sys.stdin.isatty():
+            from kvorum.cli.ask import confirm_storage_removal
+
+            confirm_storage_removal(client, str(parameters["storage"]))
         if any(parameter.ask or parameter.confirm for parameter in entry.method.parameters.values()):
             from kvorum.cli.ask import confirmed_values, missing_answers
 

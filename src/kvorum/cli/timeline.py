@@ -14,7 +14,7 @@ from kvorum.cli.ask import NotConfirmed, require_yes
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output.human import moment
-from kvorum.cli.output.timeline import Json, place_name, places_text
+from kvorum.cli.output.timeline import Json, lost_storage, place_name, places_text
 
 _OPTIONS = {
     "go-back": {"place", "storage", "keep", "start", "source-is-off"},
@@ -98,6 +98,8 @@ def plan(timeline: Json, action: str, options: Mapping[str, str]) -> Plan:
         raise CommandFailure(f"guest {vmid} has no state '{id}'{where}; leave out --{action} to list the ids")
     if action in ("pin", "unpin"):
         return _Planner(timeline, entry, options).pin(action)
+    if (lost := lost_storage(entry)) and options.get("force") != "1":
+        raise CommandFailure(f"'{id}' {lost}; add that again, or give it up with --delete {id} --force 1")
     if action not in entry["actions"]:
         raise CommandFailure(f"--{action} does not apply to '{id}': {_obstacle(entry)}")
     if "storage" in options and "copy" in entry:
@@ -154,7 +156,7 @@ class _Planner:
         else:
             calls = self._for_each_backup("DELETE", {})
         is_unique = self._entry["kind"] in ("last-state", "disks")
-        text = f"The state of {self._time} on {places_text(self._places)} is deleted for good."
+        text = f"The state of {self._time} on {places_text(self._places)} will be deleted for good."
         return Plan(text + " It may have data that was never replicated." * is_unique, calls)
 
     def pin(self, action: str) -> Plan:

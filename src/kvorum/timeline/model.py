@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Container, Iterable, Sequence
+from collections.abc import Container, Iterable, Sequence, Set
 from typing import Literal
 
 import msgspec
@@ -69,6 +69,8 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True):
     """Whether the entry is of another guest that had this id."""
     detaches: list[str] | None = None
     """The disks or mount points that backups leave out. Going back keeps their data, but may detach them."""
+    removed_storages: list[str] | None = None
+    """The storages of a snapshot's disks that the cluster no longer has. Its deletion then needs `force`."""
 
     def is_called(self, name: str) -> bool:
         """Returns whether this is the entry's id, its id without the place, its snapshot or its volume."""
@@ -95,6 +97,8 @@ class Timeline(msgspec.Struct, frozen=True, kw_only=True):
     """The snapshot that the present state descends from."""
     failure: str | None = None
     """How a local disk has failed. Going back to a copy with a start then ends the guest at once."""
+    hidden: bool | None = None
+    """Whether storages for backups were left out, because the caller has no right on them."""
 
 
 def may_be_backup(name: str) -> bool:
@@ -102,19 +106,25 @@ def may_be_backup(name: str) -> bool:
     return name.startswith(BACKUP) or ":" in name
 
 
-def of_snapshots(config: GuestConfig, node: str) -> list[Entry]:
-    """Returns the entries of a guest on ``node``. A point that has become a snapshot keeps its id."""
+def of_snapshots(config: GuestConfig, node: str, storages: Set[str]) -> list[Entry]:
+    """Returns the entries of a guest on ``node``. A point that has become a snapshot keeps its id.
+
+    ``storages`` has the names of the cluster's storages.
+    """
     entries = []
     for snapshot in reversed(tree.snapshots(config).values()):  # times have only seconds
         point = snapshot.point
         actions: list[Action] = ["clone", "files"] if config.template else ["go-back", "clone", "files"]
+        removed = {disk.volume.storage for disk in snapshot.disks.values() if disk.volume} - storages
+        actions = [] if snapshot.step or removed else actions
         entry = Entry(
             id=point or snapshot.name, kind="restore-point" if point else "snapshot", time=snapshot.taken_at,
-            places=[Place(node=node)], actions=["delete"] if snapshot.step else [*actions, "delete"],
+            places=[Place(node=node)], actions=[*actions, "delete"],
             size=_capacity(snapshot.disks.values()), at_most=True, snapshot=snapshot.name,
             expires=snapshot.until or None, job=snapshot.job or None,
             notes=None if point or snapshot.until else snapshot.description.strip() or None,
             parent=snapshot.parent or None, memory=snapshot.resumes_guest or None,
+            removed_storages=sorted(removed) or None,
         )  # fmt: skip
         entries.append(entry)
     return entries

@@ -260,6 +260,8 @@ def _chosen_places(entry: Entry, wishes: Wishes) -> list[Place]:
 
 
 def _obstacle(entry: Entry) -> str:
+    if entry.removed_storages:
+        return f"it needs the removed storage '{entry.removed_storages[0]}'; add that again"
     if entry.snapshot:
         return "a template can only be cloned" if "clone" in entry.actions else "it is incomplete"
     return "it is of an earlier guest with this id; clone it instead" if entry.earlier else "it is in sync"

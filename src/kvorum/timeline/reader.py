@@ -39,7 +39,8 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
         for place, answer in zip(places, answers, strict=True)
         for volume in (answer if isinstance(answer, list) else ())
     ]
-    entries = model.of_snapshots(config, home) if config else []
+    storages = ctx.service(Storages).config().entries
+    entries = model.of_snapshots(config, home, {each.id for each in storages}) if config else []
     entries += model.of_copies(rows, config)
     kept = config.left_out_of_backups if config else []
     restricted = {each.volid for place, each in found if not rights.may_delete(ctx, str(place.storage), each)}
@@ -47,10 +48,11 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
     unseen = model.unseen_nodes(rows, ctx.store.membership.online)
     absent = {each.node for each in unseen}
     unseen += [each for each in (*skipped, *answers) if isinstance(each, Unseen) and each.node not in absent]
+    hidden = with_backups and any("backup" in e.content and not _is_visible(ctx, e.id) for e in storages)
     return Timeline(
         entries=model.joined(entries), unseen=unseen, node=home or None,
         type=config.type.api if config else None, parent=(config.text("parent") or None) if config else None,
-        failure=model.failure(rows),
+        failure=model.failure(rows), hidden=hidden or None,
     )  # fmt: skip
 
 
@@ -93,9 +95,8 @@ def _storages(ctx: Context, home: str) -> tuple[dict[Place, float], list[Unseen]
     down = {(node, each.storage) for node in records for each in records[node] if not each.available}
     nodes = sorted({store.node, *store.membership.nodes}, key=lambda n: (n != store.node, n != home, n))
     for entry in ctx.service(Storages).config().entries:
-        is_visible = any(ctx.allowed(f"/storage/{entry.id}", each) for each in STORAGE_PRIVILEGES)
         having = [node for node in nodes if entry.available_on(node)]
-        if "backup" not in entry.content or not is_visible or not having:
+        if "backup" not in entry.content or not _is_visible(ctx, entry.id) or not having:
             continue
         for group in [having] if entry.shared else [[node] for node in having]:
             node = min(group, key=lambda each: (each not in online, (each, entry.id) in down))
@@ -105,6 +106,10 @@ def _storages(ctx: Context, home: str) -> tuple[dict[Place, float], list[Unseen]
             else:
                 unseen.append(_silent(place))
     return places, unseen
+
+
+def _is_visible(ctx: Context, storage: str) -> bool:
+    return any(ctx.allowed(f"/storage/{storage}", each) for each in STORAGE_PRIVILEGES)
 
 
 async def _ask(ctx: Context, vmid: int, place: Place, deadline_s: float) -> list[Volume] | Unseen:

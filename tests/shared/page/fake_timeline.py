@@ -60,7 +60,7 @@ async def _read(request: web.Request) -> tuple[model.Timeline, GuestConfig]:
     guest = world.guests.get(vmid, {})
     details, home = world.details_of(vmid, guest) if guest else None, guest.get("node", "")
     config = parse_config(vmid, "".join(map(_section, details.snapshots if details else ())))
-    entries = model.of_snapshots(config, home) + model.of_copies(rows, None)
+    entries = model.of_snapshots(config, home, {"local"}) + model.of_copies(rows, None)
     if request.query.get("backups") != "0" and not world.hides_storages:
         entries += model.of_backups(_backups(world, vmid), home, None)
     unseen, parent = model.unseen_nodes(rows, world.online), details.parent if details else None

@@ -18,15 +18,15 @@ DEADLINE_S = 20.0
 
 
 class Terminal:
-    """Runs ``pvecm ARGUMENTS`` on its own terminal."""
+    """Runs a command on its own terminal."""
 
-    def __init__(self, root: Path, *argv: str) -> None:
+    def __init__(self, root: Path, *argv: str, program: str = "pvecm") -> None:
         self.seen = ""
         self._pid, self._fd = pty.fork()
         if self._pid == 0:
-            code = "import sys; from kvorum.cli.main import main; sys.exit(main('pvecm', sys.argv[1:]))"
+            code = "import sys; from kvorum.cli.main import main; sys.exit(main(sys.argv[1], sys.argv[2:]))"
             os.environ["KVORUM_ROOT"] = str(root)
-            os.execv(sys.executable, [sys.executable, "-c", code, *argv])
+            os.execv(sys.executable, [sys.executable, "-c", code, program, *argv])
 
     def expect(self, text: str) -> None:
         """Reads until ``text`` appears. Discards the output up to and including ``text``."""
@@ -195,3 +195,16 @@ def test_an_optional_value_is_asked_for_unless_another_way_was_given(
 
     answers = missing_answers(method, {"address": "q1", **parameters}, read)
     assert (questions, answers) == ((["Password of q1: "], {"password": "secret"}) if prompts else ([], {}))
+
+
+@pytest.mark.parametrize("answer", ["yes", "no", ""])
+def test_the_removal_of_a_storage_asks_first_if_a_guest_needs_it(api, tmp_path: Path, answer: str) -> None:
+    warnings = ["storage 'fast' is named by VM 100"] if answer else []
+    api.answer("POST /kvorum/cluster/ha/preview-storage", {"warnings": warnings})
+    api.answer("DELETE /storage/fast", None)
+    terminal = Terminal(tmp_path, "remove", "fast", program="pvesm")
+    if answer:
+        terminal.expect(f"{warnings[0]}\nRemove storage 'fast' all the same (yes/no)? ")
+        terminal.type(answer)
+    assert terminal.end() == (255 if answer == "no" else 0)
+    assert (api.requests[-1][0] == "DELETE") == (answer != "no")

@@ -35,7 +35,8 @@ def backup(node: str, volid: str = FILE, **more: Any) -> tuple[model.Place, Volu
 
 
 def timeline(copies: Any = (), backups: Any = ()) -> Any:
-    entries = model.of_snapshots(CONFIG, "n1") + model.of_copies([*copies, PRIMARY], CONFIG)  # type: ignore[list-item]
+    entries = model.of_snapshots(CONFIG, "n1", {"local"})
+    entries += model.of_copies([*copies, PRIMARY], CONFIG)  # type: ignore[list-item]
     entries += model.of_backups(backups, "n1", GuestType.VM)
     return plain(model.Timeline(entries=model.joined(entries), unseen=[], node="n1", type="qemu"))
 

@@ -2447,12 +2447,14 @@ export interface Answers {
         in_place?: 0 | 1;
         earlier?: 0 | 1;
         detaches?: Array<string>;
+        removed_storages?: Array<string>;
       }>;
       unseen: Array<{ node?: string; storage?: string; reason: "offline" | "silent" }>;
       node?: string;
       type?: "qemu" | "lxc";
       parent?: string;
       failure?: string;
+      hidden?: 0 | 1;
     };
   };
   "GET /kvorum/links": {

@@ -64,6 +64,7 @@ export function useTimeline(vmid: number) {
     ...quick.data,
     entries: [...quick.data.entries, ...backups].sort((a, b) => b.time - a.time),
     unseen: [...quick.data.unseen, ...(whole.data?.unseen.filter(({ storage }) => storage) ?? [])],
+    hidden: whole.data?.hidden,
   };
   const error = quick.error ?? whole.error;
   return { timeline, error, isWhole: whole.data !== undefined, nowMs: quick.dataUpdatedAt };

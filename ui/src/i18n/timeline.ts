@@ -24,6 +24,8 @@ const en = {
   current: "The guest continues from here",
   after: (name: string) => `Branches off ${name}`,
   incomplete: "Incomplete",
+  removed: (storages: string) => `Needs the removed storage ${storages}`,
+  hidden: "Any backups on storages for which you have no right are missing from this list.",
   unseen: (places: string) => `No answer from ${places}. Any states there are missing from this list.`,
   actions: { "go-back": "Go back", clone: "Open as a clone", files: "Browse files", delete: "Delete" },
   deleteOn: (place: string) => `Delete from ${place}`,
@@ -64,6 +66,8 @@ const de: typeof en = {
   current: "Darauf baut der Gast jetzt auf",
   after: (name) => `Zweigt von ${name} ab`,
   incomplete: "Unvollständig",
+  removed: (storages) => `Braucht den entfernten Storage ${storages}`,
+  hidden: "Sicherungen auf Storages, für die Sie kein Recht haben, fehlen in dieser Liste.",
   unseen: (places) => `Keine Antwort von ${places}. Was dort liegt, fehlt in dieser Liste.`,
   actions: {
     "go-back": "Zurücksetzen",

@@ -72,6 +72,7 @@ export function Timeline({ caveat, ...props }: Props & { caveat?: string | undef
       <Failure text={failure} />
       {error && <ReadFailure error={error} />}
       <Gaps unseen={unseen} />
+      {timeline.hidden ? <p className="kv-quiet">{l.hidden}</p> : null}
       {caveat && <p className="kv-quiet">{caveat}</p>}
       {entries.length > 0 && (
         <SortedTable
@@ -164,7 +165,9 @@ function Details({ entry, more, now }: { entry: Entry; more: Parts; now: number 
     tests("ok")[0],
   ]);
   const bad = line([
-    !entry.actions.includes("clone") && l.incomplete,
+    entry.removed_storages
+      ? l.removed(entry.removed_storages.join(", "))
+      : !entry.actions.includes("clone") && l.incomplete,
     disks.length > 0 && c.lacks(disks.join(", ")),
     ...tests("failed"),
   ]);

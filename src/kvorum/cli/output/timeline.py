@@ -22,6 +22,8 @@ def listing(value: Any, presentation: Presentation) -> str:
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     lines = ["  ".join(map(str.ljust, row, widths)).rstrip() for row in rows]
     lines += [f"Not listed: {place_name(each)} {_UNSEEN[each['reason']]}." for each in value["unseen"]]
+    if value.get("hidden") and (lines or "node" in value):
+        lines.append("Not listed: any backups on storages for which you have no right.")
     if "failure" in value:
         lines.append(f"A disk on {value['node']} has failed: {value['failure']}.")
     if not lines and "node" not in value:
@@ -37,6 +39,11 @@ def place_name(place: Json) -> str:
 def places_text(places: Sequence[Json]) -> str:
     """Returns a phrase such as ``n1/local and n2/local``."""
     return " and ".join(sorted(map(place_name, places)))
+
+
+def lost_storage(entry: Json) -> str:
+    """Returns the phrase for a snapshot on a storage that is removed, or ""."""
+    return "".join(f"needs the removed storage '{each}'" for each in entry.get("removed_storages", ())[:1])
 
 
 def _row(entry: Json) -> tuple[str, ...]:
@@ -76,6 +83,7 @@ def _notes(entry: Json) -> list[str]:
     return [
         own.strip(),
         f"before going back; kept until {moment(entry['expires'])}" if "expires" in entry else "",
+        lost_storage(entry),
         "with memory" * bool(entry.get("memory")),
         "of an earlier guest with this id" if entry.get("earlier") else copy.get("note", ""),
         f"lacks {' '.join(lacks)}" if lacks else "",

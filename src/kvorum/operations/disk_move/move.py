@@ -36,7 +36,14 @@ from kvorum.keep import rules
 from kvorum.keep.permit import Thing
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.disk_move import mirror, switch
-from kvorum.operations.disk_move.options import DiskMoveOptions, check, disk_of, moved, volume_of
+from kvorum.operations.disk_move.options import (
+    DiskMoveOptions,
+    check,
+    disk_of,
+    moved,
+    snapshots_with,
+    volume_of,
+)
 from kvorum.operations.volumes.settling import run_to_completion
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.operations.volumes.unlisted_snapshots import unlisted_snapshots
@@ -151,6 +158,8 @@ class Mover:
                     await self._commit(config, after, options)
         if guest:
             await self._manager.trim(vmid, log.line)
+        if snapshots := snapshots_with(config, old):
+            log.line(f"these snapshots stay on storage '{old.storage}': {', '.join(snapshots)}")
         rest = "" if options.delete else f"; '{old}' is now unused"
         log.line(
             result(f"{key} is now '{new}'" + (f"; the LUN '{old}' keeps its data" if is_lun(old) else rest))

@@ -168,8 +168,16 @@ class Disks:
                 await self._delete(disk, name, permit)
             except KvorumError as error:
                 if not force:
+                    self._check_storage_exists(disk, name)
                     raise
                 log.warn(f"{key}: its snapshot '{name}' can't be removed: {error}")
+
+    def _check_storage_exists(self, disk: Disk, name: str) -> None:
+        if disk.volume and all(each.id != disk.volume.storage for each in self._storages.config().entries):
+            raise KvorumError(
+                f"snapshot '{name}' needs the removed storage '{disk.volume.storage}'; add that again, or "
+                "delete the snapshot with --force 1"
+            )
 
     async def _delete(self, disk: Disk, name: str, permit: Permit) -> None:
         volume = disk.volume
