@@ -28,8 +28,8 @@ BACKUP_UNREADABLE = ProblemType(
     Severity.WARNING,
     values="node name",
     message="Node {node} can't read all about these backups, so they are not pruned: {name}.",
-    remedy="Check the storage's disk or server. Then test these backups. Pin those that you need, "
-    "and delete the others.",
+    remedy="Check the storage's disk or server, and run 'pvesm repair STORAGE' if it is of the type restic. "
+    "Then test these backups. Pin those that you need, and delete the others.",
     view=View(datacenter="backups"),
     manual="backup.md",
 )

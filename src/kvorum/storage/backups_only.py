@@ -38,6 +38,13 @@ class BackupStorage(Backups, Generic[S]):
     async def snapshot_of(self, volume: VolumeId) -> S:
         """Returns what a worker needs to read a backup. Raises ``StorageError``."""
 
+    async def wait_for_server(self) -> bool:
+        """Wait until a line that has failed is back. Returns False if this storage does not wait.
+
+        Raises ``StorageError`` if the server stays away.
+        """
+        return False
+
     def _invalid_name(self, volume: VolumeId) -> StorageError:
         return StorageError(f"'{volume}' is not the name of a backup; 'pvesm list {self.id}' shows them")
 

@@ -33,6 +33,8 @@ class KindDeclaration:
     """The value of the setting ``content`` if storage.cfg has none."""
     secrets: ClassVar[tuple[Secret, ...]] = ()
     """The secrets that this kind of storage accepts. Each must be in ``passwords.SECRETS``."""
+    login_settings: ClassVar[tuple[str, ...]] = ()
+    """The settings whose change is tried like a new secret, before it is saved."""
     encrypted: ClassVar[bool] = False
     """Whether the storage encrypts its backups with its password. If so, a password is required."""
 

@@ -159,14 +159,20 @@ class Storages:
         if entry.available_on(self._store.node):
             await self.open(entry).set_up()
 
-    async def try_secrets(self, entry: StorageEntry, secrets: Mapping[str, str], *, is_new: bool) -> None:
+    async def try_secrets(
+        self, entry: StorageEntry, secrets: Mapping[str, str], before: StorageEntry | None
+    ) -> None:
         """Check that a storage accepts the new passwords in ``secrets``. Call this before saving them.
 
-        Does nothing if this node does not use the storage. See ``StorageKind.try_secrets``.
+        ``before`` is ``None`` for a new storage. Does nothing if this node does not use the storage. See
+        ``StorageKind.try_secrets``.
         """
-        if (secrets or is_new) and entry.available_on(self._store.node):
-            kind = KINDS.get(entry.type, StorageKind)
-            await kind.try_secrets(entry, self._resources, secrets, is_new=is_new)
+        kind = KINDS.get(entry.type, StorageKind)
+        is_changed = before is None or any(
+            entry.options.get(key) != before.options.get(key) for key in kind.login_settings
+        )
+        if (secrets or is_changed) and entry.available_on(self._store.node):
+            await kind.try_secrets(entry, self._resources, secrets, is_new=before is None)
 
     @contextlib.asynccontextmanager
     async def testing(self, entry: StorageEntry, secrets: Mapping[str, str]) -> AsyncIterator[str]:

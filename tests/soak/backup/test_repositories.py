@@ -85,7 +85,7 @@ async def test_a_repair_waits_for_another_restic(three_nodes: ThreeNodes) -> Non
         return str(await three_nodes.call("GET", f"/nodes/n1/tasks/{quote(upid, safe='')}/log"))
 
     async with asyncio.timeout(DEADLINE_S):
-        while "waiting for another restic" not in await log():
+        while "waiting while another restic" not in await log():
             await asyncio.sleep(0.2)
     held.unlink()
     (task,) = await three_nodes.tasks("n1", "repair")

@@ -24,9 +24,11 @@ from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.worker import client
 from kvorum.core.ids import VolumeId
 from kvorum.operations.restoring import RestoreOptions
+from kvorum.storage import StorageError
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.repair import repair
 from kvorum.storage.kinds.restic.repository import Repository
+from kvorum.storage.kinds.restic.storage import ResticStorage
 
 pytestmark = [needs_qemu, needs_restic]
 
@@ -381,3 +383,23 @@ async def test_an_unreadable_lock_on_a_server_goes_only_if_restic_refuses_other_
         await asyncio.to_thread(remove_stale_locks, repository)
         assert unreadable.exists() == (repository.version() < (0, 16))
         await asyncio.to_thread(repository.run, "backup", "--stdin", stdin="data")
+
+
+@needs_rest_and_sftp
+async def test_a_line_that_stalls_before_the_pruning_fails_no_backup(vault, tmp_path, monkeypatch):
+    async def stalls_once(*arguments):
+        monkeypatch.setattr(vault.node.storages, "content", content)
+        raise StorageError("storage 'vault' does not answer")
+
+    async def complete_and_stall(*arguments):
+        await complete(*arguments)
+        monkeypatch.setattr(vault.node.storages, "content", stalls_once)
+
+    content, complete, store = vault.node.storages.content, ResticStorage.complete, vault.world.shared
+    async with serving_sftp(tmp_path / "server", monkeypatch) as server:
+        text = store.read("storage.cfg").text.replace(str(vault.path), server.address)
+        await store.write("storage.cfg", text)
+        await vault.save()
+        monkeypatch.setattr(ResticStorage, "complete", complete_and_stall)
+        newest, _ = await vault.save(**{"prune-backups": "keep-last=1"})
+        assert await vault.volumes() == [newest]

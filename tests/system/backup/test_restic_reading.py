@@ -190,3 +190,17 @@ async def test_a_repair_takes_out_a_blob_that_was_wrong_before_its_pack_got_a_na
     await backup.save()
     await backup.restore()
     assert backup.wrong_pieces == []
+
+
+def test_a_mount_that_fails_without_fuse_names_the_device(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "restic").write_text(
+        "#!/bin/sh\necho 'unable to umount (maybe already umounted?)' >&2; exit 1\n"
+    )
+    (tmp_path / "restic").chmod(0o700)
+    monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
+    monkeypatch.setattr(reading, "_FUSE", tmp_path / "dev/fuse")
+    repository = Repository(storage="vault", address="/vault", password=PASSWORD, folder=str(tmp_path))
+    with pytest.raises(BackupError, match="/dev/fuse"), reading._mounted(repository, tmp_path / "mount"):
+        pass

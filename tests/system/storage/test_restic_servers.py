@@ -24,9 +24,11 @@ from kvorum.protection.unpruned import space_problems
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.restic import locks
 from kvorum.storage.kinds.restic.catalog import Record, data_tags
-from kvorum.storage.kinds.restic.failures import LineDown
+from kvorum.storage.kinds.restic.failures import Damaged, LineDown
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
+from kvorum.storage.kinds.restic.reader import read_catalog
 from kvorum.storage.kinds.restic.repair import repair, was_repaired
+from kvorum.storage.kinds.restic.repository import Repository
 
 pytestmark = [needs_restic, needs_rest_and_sftp]
 VOLUME = VolumeId("vault", "backup/vzdump-qemu-100-2026_03_13-21_00_04.restic")
@@ -56,7 +58,9 @@ def make_old(*files):
         os.utime(file, (time.time() - 1900,) * 2)
 
 
-async def test_a_self_signed_certificate_without_the_servers_name_works_by_its_fingerprint(world, tmp_path):
+async def test_a_self_signed_certificate_without_the_servers_name_works_by_its_fingerprint(
+    world, tmp_path, monkeypatch
+):
     both = tmp_path / "nas.pem"
     request = [
         "req",
@@ -76,13 +80,23 @@ async def test_a_self_signed_certificate_without_the_servers_name_works_by_its_f
         for wrong in ({}, {"fingerprint": OTHER}):
             with pytest.raises(StorageError, match=f"fingerprint {right}, enter that"):
                 await add(world, **server.settings, **wrong)
+        with pytest.raises(StorageError, match="expects TLS; write https://"):
+            await add(world, **server.settings | {"repository": server.address.replace("https", "http")})
         await back_up(kind := await add(world, **server.settings, fingerprint=right.lower()))
         assert [each.volid for each in await world.storages.content("vault")] == [str(VOLUME)]
+
+        for setting, sentence in (("fingerprint", f"{right}, enter that"), ("username", "refuses the login")):
+            with pytest.raises(StorageError, match=sentence):
+                await world.call("PUT", "/storage/vault", {setting: OTHER})
+            assert OTHER not in world.text("storage.cfg")
 
         # As if the server had another certificate now: restic must not get through.
         pinned = msgspec.structs.replace(kind.repository, fingerprint=OTHER)
         with pytest.raises(StorageError, match="certificate is not the one in 'fingerprint'"):
             await asyncio.to_thread(pinned.run, "cat", "config", "--no-lock", deadline_s=3)
+        monkeypatch.setattr(Repository, "run_with_warnings", None)  # restic would try for a minute
+        with pytest.raises(StorageError, match=f"{right}, enter that"):
+            await asyncio.to_thread(read_catalog, pinned)
 
 
 async def test_a_wrong_address_or_login_gets_one_sentence(world, tmp_path):
@@ -106,6 +120,49 @@ async def test_a_wrong_address_or_login_gets_one_sentence(world, tmp_path):
             with pytest.raises(KvorumError) as raised:
                 await add(world, **settings)
             assert sentence in f"{raised.value} {vars(raised.value)}" and not world.text("storage.cfg")
+
+
+@pytest.mark.parametrize("kind", ["rest:http", "rest:https", "s3:http", "s3:https"])
+async def test_a_port_that_stays_silent_ends_the_trial_before_restic_starts(world, monkeypatch, kind):
+    monkeypatch.setattr("kvorum.storage.kinds.restic.storage.TRIAL_CONNECT_S", 0.2)
+    with socket.create_server(("127.0.0.1", 0)) as silent:
+        address = f"{kind}://127.0.0.1:{silent.getsockname()[1]}/a"
+        with pytest.raises(StorageError, match="no answer in time"):
+            await add(world, repository=address, username="me", **{"server-password": "secret"})
+
+
+def test_a_task_says_which_kind_of_lock_it_waits_for(tmp_path):
+    repository = Repository(storage="vault", address="/vault", password=PASSWORD, folder=str(tmp_path))
+    unreadable = repository.error(
+        "Fatal: invalid lock file: LoadRaw(<lock/ca978112ca>): invalid data returned"
+    )
+    assert "can't be read" in unreadable.waiting and "30 minutes" in unreadable.waiting
+    assert "another restic" in repository.error("Fatal: repository is already locked by PID 1").waiting
+
+
+@pytest.mark.parametrize(
+    ("address", "output", "remedy"),
+    [
+        (
+            "/vault",
+            "Fatal: LoadRaw(<key/c5a1c64c4c>): invalid data returned",
+            "another key, run 'pvesm repair",
+        ),
+        ("rest:https://nas/a", "Fatal: LoadRaw(<key/c5a1c64c4c>): invalid data returned", "out of keys/"),
+        (
+            "rest:https://nas/a",
+            "Remove(<index/a2e97b50a0>) failed: unexpected HTTP response (403): 403 Forbidden\n"
+            "Fatal: unexpected HTTP response (403): 403 Forbidden",
+            "--append-only 1",
+        ),
+    ],
+)
+def test_an_error_that_no_repair_mends_names_its_own_remedy(tmp_path, address, output, remedy):
+    """The outputs are those of restic 0.18."""
+    error = Repository(storage="vault", address=address, password=PASSWORD, folder=str(tmp_path)).error(
+        output
+    )
+    assert remedy in str(error) and not isinstance(error, Damaged)
 
 
 async def test_a_deletion_that_the_server_refuses_fails(world, tmp_path):

@@ -305,7 +305,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "backup-from-future":
       "Knoten {node} hat Sicherungen mit einem Datum in der Zukunft: {name}.|Prüfen Sie Uhren und Zeitzonen der Knoten. Stimmen sie jetzt, können Sie diese Sicherungen behalten oder löschen.",
     "backup-unreadable":
-      "Knoten {node} kann nicht alle Angaben zu diesen Sicherungen lesen; sie werden deshalb nicht ausgedünnt: {name}.|Prüfen Sie Disk oder Server des Storages. Testen Sie dann diese Sicherungen. Heften Sie an, was Sie brauchen, und löschen Sie den Rest.",
+      "Knoten {node} kann nicht alle Angaben zu diesen Sicherungen lesen; sie werden deshalb nicht ausgedünnt: {name}.|Prüfen Sie Disk oder Server des Storages, und führen Sie bei restic „pvesm repair STORAGE“ aus. Testen Sie dann diese Sicherungen. Heften Sie an, was Sie brauchen, und löschen Sie den Rest.",
     "backup-space-not-freed":
       "Knoten {node} kann den Platz gelöschter Sicherungen auf Storage „{storage}“ wiederholt nicht freigeben.|Den Grund nennt das Log des letzten Sicherungsjobs. Bei Schäden führen Sie aus: pvesm repair {storage}",
     "volumes-join-backups":

@@ -83,9 +83,7 @@ class Pruner:
         if options.rules:
             rules = ", ".join(f"{name}={count}" for name, count in options.rules.items())
             log.line(detail(f"prune older backups with retention: {rules}"))
-        found = await asyncio.gather(
-            *(self._of_guest(places, subject, first, options) for _, places, _ in scopes)
-        )
+        found = await self._of_sides([places for _, places, _ in scopes], subject, first, options, made)
         sides = [
             Side(copies, rules, self._heirs(subject[1], storage, options))
             for copies, (storage, _, rules) in zip(found, scopes, strict=True)
@@ -179,6 +177,27 @@ class Pruner:
             nodes = ready_nodes(self._store) if is_spread else {self._store.node}
             places |= {Place(storage, node) for node in nodes if entry.available_on(node)}
         return places
+
+    async def _of_sides(
+        self,
+        sides: Collection[Collection[Place]],
+        subject: tuple[str, int, str],
+        first: Place,
+        options: BackupOptions,
+        made: str | None,
+    ) -> list[list[Copy]]:
+        """A listing has only seconds. A line that the new backup has outlasted must not fail its run here."""
+
+        async def listed() -> list[list[Copy]]:
+            return await asyncio.gather(*(self._of_guest(each, subject, first, options) for each in sides))
+
+        try:
+            return await listed()
+        except StorageError:
+            kind = self._storages.get(first.storage)
+            if not (made and isinstance(kind, BackupStorage) and await kind.wait_for_server()):
+                raise
+        return await listed()
 
     async def _of_guest(
         self, places: Collection[Place], subject: tuple[str, int, str], first: Place, options: BackupOptions

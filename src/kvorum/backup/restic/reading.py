@@ -44,6 +44,7 @@ from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.repository import ENDING, LOCK_RETRY_S, LOCK_WAIT_S, Repository, Snapshot
 
 T = TypeVar("T")
+_FUSE = Path("/dev/fuse")
 _MOUNTS_FOR_A_FILE = 3
 _FOLDERS_S = 3600.0
 """The deadline for reading a backup's folders, which list 262,144 files for each TiB."""
@@ -296,12 +297,21 @@ class LockWait:
         if time.monotonic() > self._deadline:
             raise error
         if self._tries == 1:
-            self._report(
-                Notice(text=f"waiting while another restic locks storage '{self._repository.storage}'")
-            )
+            self._report(Notice(text=f"storage '{self._repository.storage}': {error.waiting}"))
         time.sleep(min(self._tries, LOCK_RETRY_S))
         self._tries += 1
         remove_stale_locks(self._repository)
+
+
+def _check_fuse(repository: Repository) -> None:
+    """Without the device, restic's last words are only that it can't unmount."""
+    try:
+        os.close(os.open(_FUSE, os.O_RDWR))
+    except OSError as error:
+        raise BackupError(
+            f"reading from storage '{repository.storage}' needs {_FUSE} ({error.strerror}); load the module "
+            "fuse, and let this node's user open the device"
+        ) from None
 
 
 @contextlib.contextmanager
@@ -325,6 +335,7 @@ def _mounted(repository: Repository, mount_dir: Path, *options: str) -> Iterator
         with restic:
             if not any(text.startswith(b"Now serving") for text in restic.stdout):
                 watcher.join()
+                _check_fuse(repository)
                 raise repository.error("".join(errors))
             yield
     finally:

@@ -311,7 +311,7 @@ async def create(ctx: Context, p: CreateParameters) -> Stored:
     earlier = {} if KEY in given else earlier_keys(ctx.store, entry)
     keys = KeyChange.of(entry, earlier | given)
     await storages.set_up(entry)
-    await storages.try_secrets(entry, secrets, is_new=True)
+    await storages.try_secrets(entry, secrets, None)
 
     def add_more(edit: Edit) -> None:
         if (left := password_of(ctx.store, entry.id)) and secrets.get("password", left) != left:
@@ -399,7 +399,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
         if key not in (*delete, *p.secrets()) and password_of(ctx.store, p.storage, key)
     ]
     require_again(_destination(old.get(p.storage)), _destination(entry), kept, by_root=ctx.identity.is_root)
-    await storages.try_secrets(entry, p.secrets(), is_new=False)
+    await storages.try_secrets(entry, p.secrets(), before)
 
     def change_more(edit: Edit) -> None:
         is_replaced = "password" in dropped_secrets

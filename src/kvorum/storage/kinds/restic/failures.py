@@ -73,9 +73,14 @@ class ListingIncomplete(ResticError):
 class RepositoryLocked(ResticError):
     """The command can't run, because another restic process has locked the repository."""
 
+    waiting = "waiting while another restic locks the repository"
+    """The line for the log of a task that waits."""
+
 
 class InvalidLock(RepositoryLocked):
     """restic takes no lock while it can't read another one."""
+
+    waiting = "waiting up to 30 minutes, until a lock that can't be read has expired"
 
 
 class _Message(msgspec.Struct):
@@ -153,3 +158,13 @@ def is_about_content(line: str) -> bool:
 def pack_in(line: str) -> str:
     """Returns the short id of the pack that an error names, or ""."""
     return found[1] if (found := re.search(r"<data/(\w{1,64})>", line)) else ""
+
+
+def key_in(line: str) -> str:
+    """Returns the short id of the key file that an error names, or ""."""
+    return found[1] if (found := re.search(r"<key/(\w{1,64})>", line)) else ""
+
+
+def has_refused_removal(lines: list[str]) -> bool:
+    """Returns whether a REST or S3 server has refused to delete a file that is no lock."""
+    return any(line.startswith("Remove(<") and "<lock/" not in line and is_bad_login(line) for line in lines)

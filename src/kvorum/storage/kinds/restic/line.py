@@ -28,6 +28,7 @@ PAUSES_S = (0, 1, 2, 4, 8, *[15] * 15)
 """The waits between the tries of a piece of work. Four minutes outlast a router's reboot."""
 _PROGRESS_S = 1200.0
 """After a try of this length, the waits begin anew. restic saves its index every ten minutes."""
+_HANDSHAKE_S = 2.0
 _CHUNK_BYTES = 256 << 10
 _innermost: ContextVar[_Tries | None] = ContextVar("innermost", default=None)
 
@@ -117,24 +118,42 @@ def obstacle(server: Server, fingerprint: str, timeout_s: float) -> str:
     """
     if not fingerprint and urllib.request.getproxies().get(server.scheme):
         return ""  # only the proxy can reach the server
-
-    def certificate(*, verify: bool) -> bytes:
-        with socket.create_connection((server.host, server.port), timeout_s) as plain:
-            if server.scheme != "https":
-                return b""
-            with outgoing_tls.context(verify=verify).wrap_socket(
-                plain, server_hostname=server.host
-            ) as secure:
-                return secure.getpeercert(binary_form=True) or b""
-
     try:
+        if server.scheme != "https":
+            return _greet(server, timeout_s)
         try:
-            found = certificate(verify=not fingerprint)
+            found = _certificate(server, timeout_s, verify=not fingerprint)
         except ssl.SSLCertVerificationError as error:
-            return f"{describe(error)}; {_how_to_pin(certificate(verify=False))}"
+            return f"{describe(error)}; {_how_to_pin(_certificate(server, timeout_s, verify=False))}"
     except (OSError, UnicodeError) as error:
         return f"can't connect to '{server.host}' on port {server.port} ({describe(error)})"
     return _mismatch(found, fingerprint) if fingerprint else ""
+
+
+def other_certificate(server: Server, fingerprint: str) -> str:
+    """Returns a sentence if the server shows another certificate than the pinned one. This call blocks."""
+    with contextlib.suppress(OSError, UnicodeError):  # restic deals with a bad line
+        return _mismatch(_certificate(server, _HANDSHAKE_S, verify=False), fingerprint)
+    return ""
+
+
+def _certificate(server: Server, timeout_s: float, *, verify: bool) -> bytes:
+    with (
+        socket.create_connection((server.host, server.port), timeout_s) as plain,
+        outgoing_tls.context(verify=verify).wrap_socket(plain, server_hostname=server.host) as secure,
+    ):
+        return secure.getpeercert(binary_form=True) or b""
+
+
+def _greet(server: Server, timeout_s: float) -> str:
+    """Waits for any answer without TLS. This request needs neither a login nor the server's disks."""
+    with socket.create_connection((server.host, server.port), timeout_s) as plain:
+        plain.sendall(b"OPTIONS * HTTP/1.0\r\n\r\n")
+        answer = plain.recv(4096)
+    # rclone, like any server in Go, explains this mistake in its answer.
+    if b" 400 " in answer[:16] and b"HTTPS" in answer:
+        return f"'{server.host}' on port {server.port} expects TLS; write https:// instead of http://"
+    return ""
 
 
 def _mismatch(certificate: bytes, fingerprint: str) -> str:

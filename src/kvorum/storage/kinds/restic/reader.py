@@ -183,6 +183,7 @@ def _read_rows(
     ``restic snapshots`` skips what it can't load, warns, and exits with 0. Only after a warning is its list
     compared with the names of the files. A snapshot counts as unreadable if it fails twice, or is ``known``.
     """
+    repository.check_certificate()
     text, warnings = _snapshots(repository, options, known)
     rows, skipped = _rows(repository, text), set[str]()
     if warnings:

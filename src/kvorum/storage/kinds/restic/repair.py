@@ -161,8 +161,8 @@ async def _rebuild_when_unlocked(repository: Repository, log: Callable[[str], No
         await asyncio.to_thread(remove_stale_locks, repository)
         try:
             await rebuild_index(repository, log)
-        except RepositoryLocked:
-            log("waiting for another restic, which has locked the repository")
+        except RepositoryLocked as error:
+            log(error.waiting)
             return False
         return True
 

@@ -29,6 +29,7 @@ from kvorum.storage.kinds.restic.failures import (
     RepositoryMissing,
     ResticError,
 )
+from kvorum.storage.model import APPEND_ONLY
 
 DEADLINE_S = 120.0
 ENDING = Ending(signal.SIGINT, 10.0)
@@ -133,6 +134,13 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         """
         return self._result(arguments, stdin, deadline_s).output
 
+    def check_certificate(self) -> None:
+        """Raise ``ResticError`` if a pinned certificate has changed. restic would try for minutes."""
+        if not (self.fingerprint and (server := self.server)):
+            return
+        if refusal := line.other_certificate(server, self.fingerprint):
+            raise ResticError(f"storage '{self.storage}': {refusal}")
+
     def version(self) -> tuple[int, ...]:
         """Like ``run``, but returns restic's version, such as (0, 18, 1). An unknown one is empty."""
         found = re.match(r"restic (\d{1,4})\.(\d{1,4})\.(\d{1,4})", self.run("version"))
@@ -213,6 +221,14 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         if "config file has zero size" in text or "config or key" in cause:
             return ResticError(f"{prefix}: the file 'config' in '{self.address}' is damaged; put a copy back")
         reason = failures.without_retry(cause)
+        if failures.has_refused_removal(lines):
+            return self.refuses_deletion()
+        if (key := failures.key_in(cause)) and failures.is_about_content(cause):
+            remedy = f"run 'pvesm repair {self.storage}'" if self.directory else "move the file out of keys/"
+            return ResticError(
+                f"{prefix}: the file keys/{key}… in '{self.address}' is damaged; put a copy back, or, if the "
+                f"repository has another key, {remedy}"
+            )
         if failures.shows_bad_file(cause, is_http=self._is_http):
             damaged = Damaged(f"{prefix} is damaged ({reason}); run 'pvesm repair {self.storage}'")
             damaged.reason = reason
@@ -262,6 +278,13 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
             "mount its disk, or create this directory for a new one" if self.directory else "check its server"
         )
         return RepositoryMissing(f"storage '{self.storage}' has no repository at '{self.address}'; {hint}")
+
+    def refuses_deletion(self) -> ResticError:
+        """Returns the error for a repository that keeps what restic wants to remove."""
+        return ResticError(
+            f"storage '{self.storage}' refuses to delete backups; allow that in '{self.address}', "
+            f"or run 'pvesm set {self.storage} --{APPEND_ONLY} 1'"
+        )
 
     def incomplete(self) -> ListingIncomplete:
         """Returns the error for a deletion in a repository whose listing is incomplete."""

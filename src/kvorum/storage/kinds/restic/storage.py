@@ -126,6 +126,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         ),
     )
     encrypted = True
+    login_settings = ("username", "fingerprint")
 
     @classmethod
     def takes_password(cls, entry: StorageEntry) -> bool:
@@ -238,6 +239,12 @@ class ResticStorage(BackupStorage[Snapshot]):
             return await asyncio.to_thread(own_password.prepare, folder)
         except OSError as error:
             raise StorageError(f"storage '{self.id}': can't create '{folder}': {error.strerror}") from None
+
+    async def wait_for_server(self) -> bool:
+        if self.repository.server is None:
+            return False
+        await line.awaited_patiently(self.catalog)
+        return True
 
     async def activate(self) -> None:
         if not await asyncio.to_thread(self._is_empty):
@@ -458,10 +465,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         else:
             listed = self.repository.run("list", "snapshots", "--no-lock").split()
         if not {*listed}.isdisjoint(snapshots):
-            raise StorageError(
-                f"storage '{self.id}' refuses to delete backups; allow that in '{self.repository.address}', "
-                f"or run 'pvesm set {self.id} --{APPEND_ONLY} 1'"
-            )
+            raise self.repository.refuses_deletion()
 
     @property
     def _needs_pruning(self) -> Path:
