@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
+import re
 import shutil
 import socket
 import ssl
@@ -27,7 +29,7 @@ from kvorum.storage.kinds.restic.catalog import Record, data_tags
 from kvorum.storage.kinds.restic.failures import Damaged, LineDown
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.reader import read_catalog
-from kvorum.storage.kinds.restic.repair import repair, was_repaired
+from kvorum.storage.kinds.restic.repair import _repair_data, repair, was_repaired
 from kvorum.storage.kinds.restic.repository import Repository
 
 pytestmark = [needs_restic, needs_rest_and_sftp]
@@ -229,6 +231,33 @@ async def test_a_repair_takes_a_line_that_drops_for_no_damage(world, tmp_path, m
             await repair(kind, print)
         assert not server.cuts and not was_repaired(kind.repository).exists()
         assert await repair(kind, print) == "the repository has no damage"
+
+
+@pytest.mark.parametrize(
+    ("reason", "is_damage"),
+    [
+        ("readFull: unexpected EOF", False),
+        ("unexpected HTTP response (500): 500 Internal Server Error", False),
+        ("unexpected HTTP response (403): 403 Forbidden", False),
+        ("<data/cb4e523e4c> does not exist", True),
+    ],
+)
+async def test_a_repair_takes_a_file_that_never_arrives_for_no_damage(
+    tmp_path, monkeypatch, reason, is_damage
+):
+    """restic 0.18 says this after it has tried for 15 minutes."""
+
+    async def check(repository, *_, log):
+        log(f"Load(<data/cb4e523e4c>, 6913395, 0) failed: {reason}")
+        log("download error: circuit breaker open for file <data/cb4e523e4c>")
+        raise repository.error("Fatal: repository contains errors")
+
+    monkeypatch.setattr(Repository, "follow", check)
+    monkeypatch.setattr(Repository, "run", lambda *_: "")
+    repository = Repository(storage="vault", address="rest:https://nas/a", password="a", folder=str(tmp_path))
+    with contextlib.nullcontext() if is_damage else pytest.raises(StorageError, match=re.escape(reason)):
+        assert "lack data" in await _repair_data(repository, print)
+    assert was_repaired(repository).exists() is is_damage
 
 
 @pytest.mark.parametrize("small", ["index", "keys", "locks", "snapshots"])

@@ -150,6 +150,11 @@ def shows_bad_file(line: str, *, is_http: bool) -> bool:
     return _BAD_FILE.search(line) is not None or (not is_http and _ENDS_EARLY.search(line) is not None)
 
 
+def has_not_arrived(line: str, *, is_http: bool) -> bool:
+    """Returns whether restic has given up fetching a file, without learning anything about that file."""
+    return line.startswith("Load(<") and ") failed: " in line and not shows_bad_file(line, is_http=is_http)
+
+
 def is_about_content(line: str) -> bool:
     """Returns whether restic has got the data, and has found it wrong. A disk that has gone gives none."""
     return _BAD_CONTENT.search(line) is not None

@@ -18,6 +18,7 @@ from kvorum.storage.kinds.restic.catalog import set_aside_tag
 from kvorum.storage.kinds.restic.failures import (
     RepositoryLocked,
     ResticError,
+    has_not_arrived,
     is_about_content,
     shows_bad_line,
 )
@@ -121,7 +122,9 @@ async def _repair_data(repository: Repository, log: Callable[[str], None]) -> st
     drops = deque[str](maxlen=1)
 
     def look(line: str) -> None:
-        if repository.server and shows_bad_line([line]):
+        if repository.server and (
+            shows_bad_line([line]) or has_not_arrived(line, is_http=repository.is_http)
+        ):
             drops.append(line)
         if "--forget" not in line:  # that advice would drop data which the next backup can send again
             log(line)

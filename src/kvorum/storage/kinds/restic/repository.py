@@ -82,7 +82,8 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         return Path(self.folder, "check-cache" if self.is_check else "cache")
 
     @property
-    def _is_http(self) -> bool:
+    def is_http(self) -> bool:
+        """Whether the repository is on a REST or S3 server."""
         return self.address.startswith(("rest:", "s3:"))
 
     @property
@@ -229,7 +230,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                 f"{prefix}: the file keys/{key}… in '{self.address}' is damaged; put a copy back, or, if the "
                 f"repository has another key, {remedy}"
             )
-        if failures.shows_bad_file(cause, is_http=self._is_http):
+        if failures.shows_bad_file(cause, is_http=self.is_http):
             damaged = Damaged(f"{prefix} is damaged ({reason}); run 'pvesm repair {self.storage}'")
             damaged.reason = reason
             return damaged
@@ -256,7 +257,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
                 f"{prefix}: '{server.host}' refuses {who}; check 'username' and 'server-password'"
             )
         if failures.shows_bad_line(lines) or (
-            self._is_http and cause.endswith("EOF") and "short" not in cause
+            self.is_http and cause.endswith("EOF") and "short" not in cause
         ):
             reason = failures.without_retry(cause)
             return LineDown(f"{prefix}: the connection to '{server.host}' has failed ({reason})")
