@@ -14,6 +14,7 @@ import { ReadFailure } from "../errors/Failure";
 import { Failures } from "../ha/Failures";
 import { isRecoveredByHa, stateLabel } from "../ha/model";
 import { Graphs } from "../graphs/Graphs";
+import { useCheckText } from "../i18n/check";
 import { useLanguage, useText, WordsFor } from "../i18n/text";
 import { duration, moment } from "../i18n/units";
 import { addressesIn, networkNamesOf } from "../networks/model";
@@ -42,6 +43,7 @@ import { reachedBy } from "./bulk";
 import { BulkDialog } from "./BulkButtons";
 import { Protection } from "./Protection";
 import { HARDWARE_RIGHTS, useRefusal } from "./refusal";
+import { ServiceCheck } from "./ServiceCheck";
 import { Tags } from "./Tags";
 import { VmFacts } from "./VmFacts";
 
@@ -212,7 +214,7 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
       )}
       <div className="kv-glance">
         {config.data && <Picture guest={guest} config={config.data} />}
-        <Status guest={guest} status={status} config={config.data} />
+        <Status guest={guest} cluster={cluster} status={status} config={config.data} />
         <Protection guest={guest} cluster={cluster} />
       </div>
       {guest.state !== "template" && !isOffline(cluster, guest.node) && (
@@ -284,12 +286,15 @@ function useAddressFact(guest: Guest, config: GuestConfig | undefined): ReactNod
 /** What a guest is doing now. The head has its state and its node. */
 function Status({
   guest,
+  cluster,
   status,
   config,
-}: Pick<SummaryProps, "guest" | "status"> & { config: GuestConfig | undefined }) {
+}: Pick<SummaryProps, "guest" | "cluster" | "status"> & { config: GuestConfig | undefined }) {
   const { t, language } = useLanguage();
   const crash = status?.["kvorum-last-crash"];
   const addresses = useAddressFact(guest, config);
+  const { service } = useCheckText();
+  const mayChange = useRefusal(guest, cluster)("VM.Config.Options") === undefined;
   const running = guest.state === "running";
   const haState = status?.ha?.managed ? (status.ha.state ?? "-") : guest.resource.hastate;
   const figures = { ...status, ...guest.resource };
@@ -330,6 +335,16 @@ function Status({
                 : `${moment(crash.time, language, new Date())}: ${t.fact.crashes[crash.cause](crash.number)}`),
           ],
           [t.guest.addresses, addresses],
+          [
+            service,
+            running || guest.resource["kvorum-check"] ? (
+              <ServiceCheck
+                guest={guest}
+                isApplication={Boolean(status?.["kvorum-application"])}
+                mayChange={mayChange}
+              />
+            ) : undefined,
+          ],
           [t.fact.ha, haState && stateLabel(haState, t)],
         ]}
       />
