@@ -247,4 +247,4 @@ def _hangs(output: str = "") -> Result:
 
 
 def _shown(output: bytes) -> str:
-    return visible(" ".join(output[-KEPT_BYTES:].decode(errors="replace").split()))
+    return visible(" ".join(output[-KEPT_BYTES:].decode(errors="replace").split()))[-KEPT_BYTES:]

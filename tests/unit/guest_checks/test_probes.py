@@ -120,7 +120,7 @@ async def test_an_agent_s_nonsense_is_a_failure(tmp_path: Path, status: object) 
 
     async with fake_agent(tmp_path / "qga", answer) as channel:
         result = await Probe(Mock(agent=lambda vmid: channel), 100).run(Check(command=("ready",)))
-    assert result.failure and result.output.isprintable() and len(result.output) < 3000
+    assert result.failure and result.output.isprintable() and len(result.output) <= probes.KEPT_BYTES
 
 
 @pytest.mark.parametrize("text", ["127.0.0.2", "::1", "::ffff:127.0.0.1", "fe80::1", "::", "224.0.0.1", "db"])
