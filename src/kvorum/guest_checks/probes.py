@@ -11,7 +11,7 @@ from typing import TypeVar
 
 import msgspec
 
-from kvorum.container.lxc.ports import listening_ports
+from kvorum.container.lxc.ports import is_listening
 from kvorum.container.running import RunningContainer
 from kvorum.core import lxc_commands, programs
 from kvorum.core.background import cancelled_on_exit
@@ -193,8 +193,8 @@ async def _connection(host: str, port: int) -> Result:
 
 async def _listens(guest: RunningContainer, check: Check) -> Result:
     """The container's kernel is the node's, so this needs no route, and the service logs no visitor."""
-    ports = await asyncio.to_thread(listening_ports, guest.pid, with_loopback=True)
-    return Result() if check.port in ports else Result(f"nothing listens on port {check.port}")
+    listens = await asyncio.to_thread(is_listening, guest.pid, check.port)
+    return Result() if listens else Result(f"nothing listens on port {check.port}")
 
 
 def _attaching(config: ContainerConfig, check: Check) -> list[str]:
