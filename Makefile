@@ -46,7 +46,7 @@ MACHINE_SCRIPTS := $(addprefix tests/shared/lab/,held_guests.py lvm_walk.py nas_
 # A second lab beside the first: make lab LAB_DIR=/var/tmp/lab PAGE_PORT=8106
 PAGE_PORT ?= 8006
 LAB := $(BIN)/kvorum lab$(if $(LAB_DIR), --dir $(LAB_DIR))
-BENCHES := migration migration_replica migration_snapshots commands memory guests store cluster ha rights backup incremental pbs single_files replication replication_age replication_sync copy_cost routine peers peers_zfs many_jobs wide large_disk large_disk_stalls history wear storage containers container_requests application launch firewall networks ceph esxi metrics ui
+BENCHES := migration migration_replica migration_snapshots commands memory guests store cluster ha rights backup incremental pbs single_files replication replication_age replication_sync copy_cost routine peers peers_zfs many_jobs wide large_disk large_disk_stalls history wear storage containers container_requests application checks launch firewall networks ceph esxi metrics ui
 export KVORUM_LAB_DIR := $(LAB_DIR)
 
 .PHONY: help lab cluster one-node lab-parts lab-nodes lab-guests deb-dependencies deb repo iso release page tools packages requirements
