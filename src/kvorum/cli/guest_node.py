@@ -9,7 +9,7 @@ import re
 from typing import Any
 
 from kvorum.cli.client import Client, quote
-from kvorum.cli.failures import CommandFailure, DaemonSilent
+from kvorum.cli.failures import CallRefused, CommandFailure, DaemonSilent
 from kvorum.cli.table import Entry
 
 Parameters = dict[str, str | list[str]]
@@ -51,12 +51,7 @@ def requests(client: Client, entry: Entry, parameters: Parameters, here: str) ->
     if key:
         guest, dash, job = str(result[key]).rpartition("-") if key == "id" else (str(result[key]), "", "")
         if not guest.isdigit() or _needs_node(entry, parameters):
-            try:
-                vmid, node = _locate(client, guest, _TYPES.get(entry.program, ""))
-            except DaemonSilent:
-                if not (guest.isdigit() and entry.method.verb == "LOCAL"):
-                    raise
-                vmid = guest  # 'pct enter' works without pvedaemon
+            vmid, node = _locate(client, guest, here, _TYPES.get(entry.program, ""))
             if not guest.isdigit() and _destroys(command, parameters):
                 raise CommandFailure(f"this destroys data, so give the id of '{guest}', which is {vmid}")
             result[key] = f"{vmid}{dash}{job}"
@@ -83,11 +78,19 @@ def _needs_node(entry: Entry, parameters: Parameters) -> bool:
     return parameters.get("node") == NOT_GIVEN or (entry.method.verb == "LOCAL" and "vmid" in entry.arguments)
 
 
-def _locate(client: Client, guest: str, type: str = "") -> tuple[str, str]:
+def _locate(client: Client, guest: str, here: str, type: str = "") -> tuple[str, str]:
     """Returns a guest's id, and the node to ask."""
-    found: Any = client.call(
-        "GET", "/kvorum/cluster/locate", {"guest": guest, **({"type": type} if type else {})}
-    )
+    question = {"guest": guest, "type": type} if type else {"guest": guest}
+    try:
+        found: Any = client.call("GET", "/kvorum/cluster/locate", question)
+    except DaemonSilent:
+        if guest.isdigit():
+            return guest, here  # 'pct enter' works without pvedaemon, and the others report it
+        raise
+    except CallRefused as refusal:
+        if guest.isdigit() and refusal.code == 501:
+            return guest, here  # an upgrade replaces the commands before it restarts pvedaemon
+        raise
     return str(found["vmid"]), found["node"]
 
 
@@ -123,6 +126,6 @@ def _backups(client: Client, parameters: Parameters, here: str) -> list[Paramete
     )
     by_node: dict[str, list[str]] = {}
     for guest in named:
-        vmid, node = (guest, here) if is_local and guest.isdigit() else _locate(client, guest)
+        vmid, node = (guest, here) if is_local and guest.isdigit() else _locate(client, guest, here)
         by_node.setdefault(fixed if is_local else node, []).append(vmid)
     return [{**parameters, "node": node, "vmid": vmids} for node, vmids in by_node.items()]

@@ -133,8 +133,9 @@ class Cluster:
         )
 
     def status(self, node: str, vmid: int) -> str:
-        """Returns the state that ``qm status`` prints."""
-        return self.run_ok(node, "qm", "status", str(vmid)).strip().removeprefix("status: ")
+        """Returns the state that ``qm status`` prints. Fails if the VM is on another node."""
+        printed = self.run_ok(node, "qm", "status", str(vmid), "--node", "localhost")
+        return printed.strip().removeprefix("status: ")
 
     def pid(self, node: str, vmid: int) -> int:
         """Returns the guest's process id inside the node."""

@@ -116,7 +116,7 @@ def test_group_role_acl_and_pool_from_one_node_apply_on_the_others_at_once(
             assert caller.status(node, "GET", f"/nodes/n3/qemu/{other}/config") == 403
             assert caller.status(node, "PUT", f"/nodes/n3/qemu/{mine}/config", {"name": "x"}) == 403
             assert caller.status(node, "GET", f"/nodes/n3/tasks/{upid}/log") == 200  # the user's own task
-        cluster.until("n3", f"qm status {mine} | grep -q running")
+        cluster.until("n3", f"qm status {mine} --node localhost | grep -q running")
         line = last_audit_entry(cluster, "n3", f"/nodes/n3/qemu/{mine}/status/start")
         assert (line["user"], line["status"], line["task"]) == (user, 200, upid)
         refused = last_audit_entry(cluster, "n3", f"/nodes/n3/qemu/{mine}/config")
@@ -154,7 +154,7 @@ def test_a_token_has_its_own_rights_and_no_more_than_its_user(
     status, reason, upid = token.send("n3", "POST", start)
     assert status == 200 and f":{user}!ci:" in str(upid), reason
     # The token's role has VM.Allocate, but its user does not.
-    cluster.until("n1", f"qm status {vmid} | grep -q running")
+    cluster.until("n1", f"qm status {vmid} --node localhost | grep -q running")
     assert token.status("n3", "DELETE", f"/nodes/n1/qemu/{vmid}") == 403
     wrong = Caller(cluster, {"Authorization": f"PVEAPIToken={user}!ci=00000000-0000-0000-0000-000000000000"})
     assert {wrong.status(node, "GET", "/version") for node in NODES} == {401}

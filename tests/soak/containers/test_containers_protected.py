@@ -104,7 +104,7 @@ def test_a_container_migrates_to_its_replica_and_fails_over(own: Cluster) -> Non
     own.until("n1", "ha-manager outlook | grep -q '320.* n1'", 60)
     own.lab.cut("n2")
     began = time.monotonic()
-    own.until("n1", "pct exec 320 true", 240)
+    own.until("n1", "pct status 320 --node localhost && pct exec 320 true", 240)
     print(f"failover: {time.monotonic() - began:.1f} s")
     assert count(own, "n1", "320") >= before
     own.run_ok("n1", "ha-manager", "remove", "ct:320")

@@ -14,7 +14,7 @@ from kvorum.lab.plan import Plan
 pytestmark = pytest.mark.timeout(1800)
 NODES = ("n1", "n2")
 WRITABLE = "touch /etc/pve/probe"
-RUNS = "qm status 100 2>&1 | grep -q running"
+RUNS = "qm status 100 --node localhost 2>&1 | grep -q running"
 ASIDE = "/var/lib/pve-cluster/before-adoption-*"
 
 

@@ -58,7 +58,7 @@ def ha(session_cluster: Cluster) -> Iterator[Cluster]:
     disk = ("--virtio0", f"{SHARED}:0.0157,format=raw")
     cluster.run_ok("n3", "qm", "create", str(VMID), "--memory", "32", "--startup", "down=1", *disk)
     cluster.run_ok("n3", "ha-manager", "add", f"vm:{VMID}")
-    cluster.until("n3", f"qm status {VMID} | grep -q running")
+    cluster.until("n3", f"qm status {VMID} --node localhost | grep -q running")
     try:
         yield cluster
     finally:
@@ -96,7 +96,7 @@ def test_a_crashed_guest_is_restarted_on_the_same_node(ha: Cluster) -> None:
     node = assigned_node(ha)
     pid = ha.pid(node, VMID)
     ha.run_ok(node, "kill", "-9", str(pid))
-    ha.until(node, f"qm status {VMID} | grep -q running && ! kill -0 {pid} 2>/dev/null")
+    ha.until(node, f"qm status {VMID} --node localhost | grep -q running && ! kill -0 {pid} 2>/dev/null")
     assert assigned_node(ha) == node
 
 
@@ -104,7 +104,7 @@ def test_a_move_by_qm_goes_through_ha(ha: Cluster) -> None:
     node = assigned_node(ha)
     target = "n2" if node != "n2" else "n3"
     ha.run_ok(node, "qm", "migrate", str(VMID), target, "--online", "1")
-    ha.until(target, f"qm status {VMID} | grep -q running", timeout_s=60)
+    ha.until(target, f"qm status {VMID} --node localhost | grep -q running", timeout_s=60)
     ha.until_gone(node, f"/run/qemu-server/{VMID}.pid")
     assert runs_on(ha) == [target]
 
@@ -349,12 +349,12 @@ def test_guests_wait_for_a_node_that_reboots_and_leave_one_that_is_switched_off(
         assert time.monotonic() < deadline
         time.sleep(0.2)
     ha.settled(timeout_s=90)
-    ha.until(node, f"qm status {VMID} | grep -q running", timeout_s=60)
+    ha.until(node, f"qm status {VMID} --node localhost | grep -q running", timeout_s=60)
     assert runs_on(ha) == [node]
     ha.run(node, "systemctl", "poweroff")
     ha.until(other, f"! test -e /etc/pve/nodes/{node}/qemu-server/{VMID}.conf", timeout_s=90)
     target = assigned_node(ha)
-    ha.until(target, f"qm status {VMID} | grep -q running")
+    ha.until(target, f"qm status {VMID} --node localhost | grep -q running")
     ha.lab.power(node)
     ha.settled(timeout_s=90)
     assert runs_on(ha) == [target]
@@ -371,11 +371,11 @@ def test_a_guest_with_local_disks_is_recovered_from_its_replica(ha: Cluster) -> 
     ha.run_ok("n3", "pvesr", "create-local-job", job, "n2", "--schedule", "*:*:0/2")
     ha.run_ok("n3", "pvesr", "run", job)
     ha.run_ok("n3", "ha-manager", "add", str(vmid))
-    ha.until("n3", f"qm status {vmid} | grep -q running")
+    ha.until("n3", f"qm status {vmid} --node localhost | grep -q running")
     try:
         ha.lab.cut("n3")
         wait_for_failover(ha, "n3")  # the guest with a shared disk
-        ha.until("n2", f"qm status {vmid} | grep -q running", timeout_s=90)
+        ha.until("n2", f"qm status {vmid} --node localhost | grep -q running", timeout_s=90)
         message = f"vm:{vmid} continues from its replica on n2.* s before node n3 failed are lost"
         ha.until("n1", f"grep -q '{message}' /etc/pve/.clusterlog")
         assert f"vm:{vmid} continued from its replica" in ha.run("n1", "ha-manager", "status").stderr

@@ -79,8 +79,9 @@ class Home:
     def runs(vmid: int) -> str:
         """Returns a script that succeeds on the node where a guest executes."""
         if vmid == CONTAINER:
-            return f"! test -e /run/kvorum/ha-paused/{vmid} && pct exec {vmid} true"
-        return f"qm status {vmid} | grep -qx 'status: running'"
+            is_here = f"test -e /etc/pve/lxc/{vmid}.conf -o -e /var/lib/lxc/{vmid}/config"
+            return f"! test -e /run/kvorum/ha-paused/{vmid} && {is_here} && pct exec {vmid} true"
+        return f"qm status {vmid} --node localhost | grep -qx 'status: running'"
 
     def processes(self) -> tuple[int, list[int]]:
         """Returns the number of resets, and the guests' process ids."""

@@ -63,7 +63,7 @@ def write(cluster: Cluster, byte: int) -> None:
 
 
 def assert_runs_with(cluster: Cluster, node: str, byte: int) -> None:
-    cluster.until(node, f"qm status {VMID} 2>/dev/null | grep -q running", timeout_s=120)
+    cluster.until(node, f"qm status {VMID} --node localhost 2>/dev/null | grep -q running", timeout_s=120)
     config = cluster.get(node, f"/nodes/{node}/qemu/{VMID}/config")
     assert isinstance(config, dict)
     image = cluster.run_ok(node, "pvesm", "path", config["scsi0"].split(",")[0]).strip()

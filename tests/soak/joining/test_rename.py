@@ -181,7 +181,7 @@ def rename_node(cluster: Cluster) -> None:
     assert "nodes server3" in cluster.run_ok("n2", "cat", "/etc/pve/storage.cfg")
     cluster.until("n1", "pvesh get /nodes/server3/status --output-format json | grep -q uptime")
     cluster.until("n1", "pvesh get /nodes/n3/tasks --output-format json | grep -q noderename")
-    cluster.until("n3", "qm status 101 | grep -q running")
+    cluster.until("n3", "qm status 101 --node localhost | grep -q running")
     cluster.run_ok("n1", "touch", "/etc/pve/after-the-rename")
     cluster.until("n2", 'pvesh get /cluster/resources --output-format json | grep -q \'"node":"server3"\'')
 

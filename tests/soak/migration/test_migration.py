@@ -281,7 +281,7 @@ def test_a_daemon_killed_in_the_middle_costs_at_most_the_migration(
     leftovers = f"/var/lib/vz/images/{vmid}", f"/run/qemu-server/{vmid}.pid"
     cluster.until_gone(other, *leftovers, timeout_s=RETRY_S + 60)
     # A target that was killed after the commit resumes the guest only when it has restarted.
-    cluster.until(owner, f"qm status {vmid} --verbose | grep -qx 'qmpstatus: running'", 60)
+    cluster.until(owner, f"qm status {vmid} --node localhost --verbose | grep -qx 'qmpstatus: running'", 60)
     assert cluster.traces(other, vmid) == []
     if owner == "n1":
         assert cluster.is_alive("n1", pid)

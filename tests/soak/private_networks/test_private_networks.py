@@ -300,7 +300,7 @@ def test_after_a_power_cut_of_all_nodes_the_network_is_up_before_the_guests(site
     site.settled(timeout_s=180)
     for node in NODES:
         site.route(node)
-    site.until("n3", f"pct exec {STRANGER} true", 180)
+    site.until("n3", f"pct status {STRANGER} --node localhost && pct exec {STRANGER} true", 180)
     until_works(site, "n3", STRANGER)
     no_problems(site)
 

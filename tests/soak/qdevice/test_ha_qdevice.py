@@ -45,7 +45,7 @@ def test_the_guest_of_a_dead_node_starts_on_the_other(pair: Cluster) -> None:
     # Make n1 rejoin the store long before its HA agent answers.
     pair.run_ok("n1", "sh", "-c", "systemctl disable -q pve-ha-lrm && sync")
     pair.lab.cut("n1")
-    pair.until("n2", f"qm status {VMID} | grep -q running", timeout_s=90)
+    pair.until("n2", f"qm status {VMID} --node localhost | grep -q running", timeout_s=90)
     pair.run_ok("n2", "systemctl", "restart", "pve-cluster")  # as an upgrade does
     pair.run_ok("n2", "timeout", "30", "sh", "-c", "until touch /etc/pve/ha/.writable; do sleep 0.1; done")
     pair.run_ok("n2", "rm", "/etc/pve/ha/.writable")

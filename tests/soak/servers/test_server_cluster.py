@@ -40,7 +40,7 @@ def fail_over(first: Server, second: Server) -> None:
     assert "stopped" not in second.run("qm", "status", "100")
 
     second.lab.cut(second.name)
-    first.until("qm status 100 | grep -q running", timeout_s=300)
+    first.until("qm status 100 --node localhost | grep -q running", timeout_s=300)
     assert first.uses_kvm(100)
     restarted = guest.report()
     assert restarted["disks"]["vda"]["found"] >= migrated["disks"]["vda"]["flushed"] > 0
@@ -92,7 +92,7 @@ def fail_over_on_lvm(first: Server, second: Server) -> None:
     last = guest.report()
 
     second.lab.cut(second.name)
-    first.until("qm status 100 | grep -q running", timeout_s=300)
+    first.until("qm status 100 --node localhost | grep -q running", timeout_s=300)
     restarted = guest.report()
     assert restarted["boot"] != booted["boot"]
     assert restarted["disks"]["vda"]["found"] >= last["disks"]["vda"]["flushed"] > 0

@@ -54,7 +54,7 @@ class Journey(Cluster):
         self.run_ok(node, "pct", "exec", "200", "tee", "/note", input=text)
 
     def note(self, node: str, vmid: str = "200") -> str:
-        self.wait(node, f"pct exec {vmid} true")
+        self.wait(node, f"pct status {vmid} --node localhost && pct exec {vmid} true")
         return self.run_ok(node, "pct", "exec", vmid, "cat", "/note")
 
     def wait(self, node: str, script: str) -> None:

@@ -151,3 +151,9 @@ def test_qm_wait_waits_for_a_vm_of_another_node(api, capsys, monkeypatch: pytest
     assert "still running" in capsys.readouterr().err
     assert run("qm wait db") == 0
     assert [path for _, path, _ in api.requests].count("/nodes/n2/qemu") == 3
+
+
+def test_an_id_works_while_an_upgrade_has_not_restarted_the_daemon(api) -> None:
+    api.refuse(LOCATE, "501 Not Implemented", {})
+    assert run("qm status 100") == 0
+    assert api.requests[-1][1] == f"/nodes/{HERE}/qemu/100/status/current"
