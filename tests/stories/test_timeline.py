@@ -15,6 +15,7 @@ from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output.timeline import listing
 from kvorum.cli.timeline import plan
 from kvorum.core.errors import KvorumError, PermissionDenied
+from kvorum.interface import Identity
 from kvorum.lifecycle import power as lifecycle
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.storage import Storages
@@ -239,6 +240,17 @@ async def test_a_snapshot_that_stays_on_a_removed_storage_is_offered_only_for_de
         await nodes.run("DELETE", f"{nodes.vm(100)}/snapshot/old")
     await act(nodes, "delete", "snapshot", force="1")
     assert not (await nodes.call("GET", PATH))["entries"]
+
+
+async def test_the_replicas_on_a_storage_are_named_before_and_after_its_removal(
+    three_nodes: ThreeNodes,
+) -> None:
+    nodes, after = three_nodes, list[str]()
+    await nodes.create(100, scsi0=LOCAL)
+    await nodes.replicate(100, "n2")
+    before = await nodes.call("POST", "/kvorum/cluster/ha/preview-storage", {"storage": "local", "remove": 1})
+    await nodes.answer(Identity("root@pam"), "DELETE", "/storage/local", {}, warnings=after)
+    assert all("replicas: 100-0 on node n2" in " ".join(said) for said in (before["warnings"], after))
 
 
 async def test_a_restore_marks_a_damaged_backup_and_the_next_takes_its_twin(three_nodes: ThreeNodes) -> None:

@@ -96,6 +96,7 @@ async def preview_storage(ctx: Context, p: StorageChange) -> Preview:
     change = {"nodes": ",".join(p.nodes)} if p.nodes and not p.remove else {"disable": "1"}
     after = StorageConfig.parse(file.text if file else "").update(p.storage, change)
     named = named_by.removal_warnings(ctx, p.storage) if p.remove else []
+    named += await named_by.replica_warnings(ctx, p.storage) if p.remove else []
     return _preview([*named, *warnings_for(ctx, _gaps(ctx, {"storage.cfg": after.render()}))])
 
 

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import asyncio
-import contextlib
 import re
 from collections.abc import Mapping
 from typing import Annotated, Any, NotRequired, TypedDict
@@ -13,7 +11,7 @@ from pydantic import ConfigDict, Field
 from kvorum.access import objects
 from kvorum.core import ids
 from kvorum.core.error_codes import CodedWarning, ErrorCode
-from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.errors import ParameterError
 from kvorum.core.stored_secrets import require_again
 from kvorum.interface import (
     Boolean,
@@ -24,7 +22,6 @@ from kvorum.interface import (
     NodeName,
     NodeOnly,
     Parameters,
-    Peers,
     Privilege,
     SchemaPattern,
     StorageName,
@@ -70,7 +67,6 @@ from kvorum.storage.passwords import SECRETS, drop_passwords, password_of, put_p
 from kvorum.storage.storages import Storages, StorageState
 from kvorum.store import Edit, Operation
 
-_COPIES = ("replica", "last-state")
 """The types of the claims that only their own node knows."""
 
 _ALLOCATE = Privilege("/storage", "Datastore.Allocate")
@@ -449,7 +445,7 @@ async def delete(ctx: Context, p: StoragePath) -> None:
         )
     removal.warn(ctx)
     ctx.warnings.extend(named_by.removal_warnings(ctx, p.storage))
-    await _warn_of_copies(ctx, p.storage)
+    ctx.warnings.extend(await named_by.replica_warnings(ctx, p.storage))
 
 
 @method(
@@ -461,7 +457,7 @@ async def delete(ctx: Context, p: StoragePath) -> None:
 )
 async def copies(ctx: Context, p: NodeStoragePath) -> list[str]:
     """List the replicas and last states that have volumes on a node's storage."""
-    return await ctx.service(Storages).volumes.holders(p.storage, _COPIES)
+    return await ctx.service(Storages).volumes.holders(p.storage, named_by.COPIES)
 
 
 @method(
@@ -507,27 +503,6 @@ def _stored(entry: StorageEntry, keys: KeyChange) -> Stored:
     if keys.generated:
         stored["config"] = {"encryption-key": keys.generated}
     return stored
-
-
-async def _warn_of_copies(ctx: Context, storage: str) -> None:
-    """Warn of the replicas on a removed storage, as far as their nodes answer."""
-
-    async def ask(node: str) -> list[str]:
-        found: object = []
-        with contextlib.suppress(KvorumError):
-            if node == ctx.store.node:
-                found = await ctx.service(Storages).volumes.holders(storage, _COPIES)
-            else:
-                path = f"/kvorum/nodes/{node}/storage/{storage}/copies"
-                found = await ctx.service(Peers).call(node, "POST", path, timeout=5.0)
-        return [f"{name} on node {node}" for name in found] if isinstance(found, list) else []
-
-    answers = await asyncio.gather(*map(ask, ctx.store.membership.online))
-    if names := sorted(name for answer in answers for name in answer):
-        ctx.warnings.append(
-            f"storage '{storage}' has volumes of these replicas: {', '.join(names)}; their "
-            "data there is lost, unless you add the storage again before their jobs run"
-        )
 
 
 def _test_failed(entry: StorageEntry, node: str, failure: str) -> StorageError:
