@@ -96,7 +96,8 @@ def nodes(make_module_lab: Callable[[Plan], Lab]) -> Cluster:
 
 def test_each_page_with_commands_to_run_is_run() -> None:
     pages = {page for page in {*PAGES} - {*TRANSLATED} if any(example.node for example in commands(page))}
-    assert pages == {ROOT / f"docs/{name}.md" for name in (*ORDER, "tutorial", "lost-cluster")}  # own tests
+    with_own_tests = ("tutorial", "lost-cluster", "admin-recipes")
+    assert pages == {ROOT / f"docs/{name}.md" for name in (*ORDER, *with_own_tests)}
 
 
 @pytest.mark.parametrize("name", ORDER)
