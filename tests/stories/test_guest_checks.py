@@ -123,6 +123,9 @@ async def test_only_a_user_who_may_run_commands_sets_one_or_sees_it(
         await cluster.call("PUT", path(cluster), {"command": COMMAND}, user=editor)
     with pytest.raises(PermissionDenied, match="AccessNetwork"):
         await cluster.call("PUT", path(cluster), {"port": 22}, user=runner)
+    await cluster.store.write("nodes/n1/lxc/200.conf", "unprivileged: 1\n")
+    with pytest.raises(PermissionDenied, match="Console"):
+        await cluster.call("PUT", "/kvorum/nodes/n1/lxc/200/check", {"command": COMMAND}, user=runner)
     assert inside.started == []
     await cluster.call("PUT", path(cluster), {"command": COMMAND}, user=runner)
     row = await cluster.call("GET", path(cluster), user=runner)

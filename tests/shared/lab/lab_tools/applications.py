@@ -54,7 +54,7 @@ def images() -> Path:
 
 
 def _postgres(root: Path, release: int) -> bytes:
-    programs = [f"{_POSTGRES}/bin/{name}" for name in ("postgres", "initdb")]
+    programs = [f"{_POSTGRES}/bin/{name}" for name in ("postgres", "initdb", "pg_isready")]
     modules = [f"{_POSTGRES}/lib/{name}.so" for name in ("plpgsql", "dict_snowball", "amcheck")]
     base = _layer(root, programs, *modules, "/usr/share/postgresql", "/usr/share/zoneinfo/UTC")
     config = {
@@ -62,6 +62,7 @@ def _postgres(root: Path, release: int) -> bytes:
         "Env": [f"PATH={_POSTGRES}/bin:/usr/bin", f"PGDATA={DATA}", f"RELEASE={release}"],
         "StopSignal": "SIGINT",
         "ExposedPorts": {"5432/tcp": {}},
+        "Healthcheck": {"Test": ["CMD-SHELL", 'test -s "$PGDATA/PG_VERSION" && pg_isready']},
     }
     return _image(base, "postgres", release, config, [DATA, "/run/postgresql"], _START_POSTGRES)
 
