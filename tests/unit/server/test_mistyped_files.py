@@ -27,6 +27,7 @@ from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.vzdump.defaults import ignored_lines
 from kvorum.core import comments, property_string
 from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.memo import TextMemo
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import SectionFile
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
@@ -478,6 +479,7 @@ async def test_the_work_grows_linearly_with_the_file(template: str, store: Memor
 
     async def work(text: str) -> int:
         await store.write(path, text)
+        TextMemo.clear_all()
         return calls(lambda: checks.problems(path) if template in SAMPLES else ignored_lines(text))
 
     sample = SAMPLES.get(template, "mode: stop\n")
