@@ -20,19 +20,19 @@ from kvorum.protection import gap_record
 from kvorum.protection.gaps import Gaps
 from kvorum.store import Edit
 
-PATH, TOKEN = "/kvorum/cluster/notifications/heartbeat", "5bf66975-d4c7-4bf5"
+PATH, TOKEN = "/kvorum/cluster/notifications/heartbeat", "Xk3vB9qLm2"  # as short as Uptime Kuma's older ones
 
 
 class Monitor:
     """A monitoring service. It repeats the request when it refuses one."""
 
-    url, status, calls = "", 200, 0
+    url, status, calls, text = "", 200, 0, b""
 
     async def answer(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         request = await reader.readuntil(b"\r\n\r\n")
         assert request.startswith(f"GET /api/push/{TOKEN}?status=up&ping= ".encode())
         self.calls += 1
-        writer.write(b"HTTP/1.0 %d Said\r\n\r\n%s" % (self.status, request))
+        writer.write(b"HTTP/1.0 %d Said\r\n\r\n%s" % (self.status, self.text or request))
 
 
 @pytest.fixture
@@ -67,6 +67,15 @@ async def test_the_heartbeat_is_tried_first_and_then_called_by_one_node(
     assert (row["node"], row["server"]) == ("n1", "127.0.0.1") and TOKEN not in str(row)
     await cluster.call("DELETE", PATH)
     assert await cluster.call("GET", PATH) == {"state": "off"} and not heartbeat.read_url(cluster.store)
+
+
+@pytest.mark.parametrize("text", [b"OK (not found)", b"OK (rate limited)"])
+async def test_a_call_that_healthchecks_ignores_is_a_failure(
+    three_nodes: ThreeNodes, monitor: Monitor, text: bytes
+) -> None:
+    monitor.text = text
+    with pytest.raises(ParameterError, match="has ignored the call"):
+        await three_nodes.call("POST", PATH, {"url": monitor.url})
 
 
 async def test_the_heartbeat_stops_for_an_error_until_it_is_acknowledged_and_without_quorum(

@@ -28,6 +28,8 @@ INTERVAL_S = 3 * TICK_S
 DEADLINE_S = TICK_S
 MAX_FAILURES = 4
 """So many calls in a row must fail before that is a problem."""
+_IGNORED = {b"OK (not found)": "it has no check with this URL", b"OK (rate limited)": "it gets too many"}
+"""Healthchecks.io sends these answers with the status 200. A check that gets no call at all never alarms."""
 
 HEARTBEAT_FAILS = ProblemType(
     "heartbeat-fails",
@@ -68,7 +70,9 @@ def published(store: Store) -> tuple[str, State] | None:
 
 async def call(senders: Senders, url: str) -> None:
     """Call a heartbeat's URL once. Raises ``KvorumError``, whose message has no secrets."""
-    await senders.fetch(webhook.bare_request(url), DEADLINE_S)
+    answer = await senders.fetch(webhook.bare_request(url), DEADLINE_S, max(map(len, _IGNORED)))
+    if reason := _IGNORED.get(answer.strip()):
+        raise KvorumError(f"the server has ignored the call, because {reason}")
 
 
 class Heartbeat:

@@ -84,10 +84,10 @@ class Senders:
         async with _deadline(DEADLINE_S, f"'{self._sendmail}' did not end"):
             await self._by_sendmail(message, self._sender(""), mailto)
 
-    async def fetch(self, request: webhook.Request, deadline_s: float) -> None:
-        """Send one HTTP request. Raises ``KvorumError``, whose message has no secrets."""
+    async def fetch(self, request: webhook.Request, deadline_s: float, max_bytes: int) -> bytes:
+        """Returns the start of an HTTP answer. Raises ``KvorumError``, whose message has no secrets."""
         async with _deadline(deadline_s):
-            await self._request(request)
+            return await self._request(request, max_bytes)
 
     async def _mail(self, target: Entry, notification: Notification, id: str, mailto: Sequence[str]) -> None:
         is_local = target.type == "sendmail"
@@ -188,7 +188,7 @@ class Senders:
             raise
         return ""
 
-    async def _request(self, request: webhook.Request) -> None:
+    async def _request(self, request: webhook.Request, max_bytes: int = 0) -> bytes:
         import aiohttp
 
         proxy = cluster_option(self._store, "http_proxy")
@@ -208,6 +208,7 @@ class Senders:
             ):
                 if not 200 <= response.status < 300:
                     raise await _refusal(response, secrets)
+                return await read_start(response.content, max_bytes)
         except aiohttp.InvalidURL:
             raise KvorumError("the URL must have the form https://SERVER/PATH") from None
         except (aiohttp.ClientError, OSError, ValueError) as error:

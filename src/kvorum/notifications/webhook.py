@@ -32,6 +32,8 @@ _TOKEN = re.compile(r"[!#$%&'*+.^_`|~0-9A-Za-z-]+")
 _SECRET_HEADER = re.compile(r"auth|token|key|secret|pass|cookie", re.IGNORECASE)
 _SECRET_IN_URL = re.compile(r"[^/?&=#]{12,}")
 """A part of a URL's path or query that is long enough to be a token."""
+_WORD_IN_URL = re.compile(r"[^/?&=#]{5,}")
+"""The same where the URL itself is the secret. Uptime Kuma's older tokens have only ten characters."""
 TEMPLATES = ("url", "header", "body")
 """The options of a webhook that are templates."""
 VARIABLES = ("title", "message", "severity", "timestamp", "fields", "secrets")
@@ -65,7 +67,9 @@ def request(target: Entry, notification: Notification) -> Request:
 def bare_request(url: str) -> Request:
     """Returns a request that only fetches a URL. Raises ``KvorumError``."""
     check_url(url)
-    return Request("GET", url, {}, None, tuple(_plain_secrets(url, {})))
+    parts = urlsplit(url)
+    words = map(unquote, _WORD_IN_URL.findall(f"{parts.path}?{parts.query}"))
+    return Request("GET", url, {}, None, (*url_secrets(url), *words))
 
 
 def shortened(notification: Notification, length: int) -> Notification:

@@ -29,13 +29,16 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.journal import SafeFormatter
 from kvorum.ha.daemons import fence_agents
 from kvorum.notifications import Event, presets, states
+from kvorum.notifications.heartbeat import Heartbeat
 from kvorum.notifications.notifier import Notifier
+from kvorum.notifications.senders import Senders
 
 MARK = "Zq7mark"
 SECRET = f'{MARK}/+"@ö'
 TARGETS = "/cluster/notifications/endpoints"
 PRESETS = "/kvorum/cluster/notifications/targets"
 METRICS = "/cluster/metrics/server"
+HEARTBEAT = "/kvorum/cluster/notifications/heartbeat"
 DEVICES = "/kvorum/cluster/ha/fence-devices"
 
 PLANTED = {
@@ -46,6 +49,7 @@ PLANTED = {
     f"{TARGETS}/smtp": {"password"},
     f"{TARGETS}/webhook": {"secret"},
     PRESETS: {"token", "password"},
+    HEARTBEAT: {"url"},
     METRICS: {"token", "otel-headers"},
     "/cluster/options": {"http_proxy"},
     DEVICES: {"password", "secret"},
@@ -134,7 +138,7 @@ class Servers:
         length = re.search(rb"Content-Length: (\d+)", request)
         if length and (missing := int(length[1]) - len(request.partition(b"\r\n\r\n")[2])):
             request += await reader.readexactly(missing)
-        client = re.search(rb"CONNECT|gotify|webhook|openid|restic|influx|otel|$", request)
+        client = re.search(rb"CONNECT|gotify|webhook|openid|restic|influx|otel|push|$", request)
         self._note(client[0].decode() if client else "", request)
         # An excerpt is short, so the answer begins with the lines that have secrets.
         lines = [line for line in request.split(b"\r\n") if has_mark(line.decode(errors="replace"))]
@@ -262,6 +266,8 @@ class Witness:
             await self.fail("POST", f"/cluster/notifications/targets/{target}/test")
         for server in ("influx", "otel"):
             await self.fail("PUT", f"{METRICS}/{server}", {"disable": 0})
+        for url in (f"127.0.0.1:{port}/api/push/{MARK}0?up", f"u:{MARK}@127.0.0.1:{port}/push?id={MARK}"):
+            assert isinstance(await self.call("POST", HEARTBEAT, {"url": f"http://{url}"}), ParameterError)
         await self.fail("POST", "/access/domains/ldap/sync", {"scope": "users"})
         redirect = {"redirect-url": "https://127.0.0.1:8006"}
         page = await self.call("POST", "/access/openid/auth-url", {"realm": "sso", **redirect})
@@ -293,6 +299,11 @@ async def test_no_failure_shows_a_secret(
     await cluster.create(100, cipassword=SECRET)
     async with serving(servers):
         await plant(cluster, servers.ports)
+        await cluster.store.write("priv/heartbeat", f"http://127.0.0.1:{servers.ports['http']}/push/{MARK}0")
+        # The daemon withholds its own calls, because the planted storage is an error.
+        await (beat := Heartbeat(cluster["n1"].store, cluster["n1"].service(Senders), tuple))._step()
+        assert beat._state.error
+        witness.seen.append(("heartbeat", repr(beat._state)))
         await cluster["n2"].service(Notifier).notify(Event("test", "error"))
         await until(
             lambda: (
@@ -308,6 +319,7 @@ async def test_no_failure_shows_a_secret(
         for servers.fault in Servers.FAULTS:
             await witness.use_the_servers(servers.ports["http"])
         assert servers.marked >= {"CONNECT", "gotify", "webhook", "openid", "smtp", "ldap", "influx", "otel"}
+        assert "push" in servers.marked
     await witness.use_the_servers(servers.ports["http"])  # the servers are off
     await witness.call("POST", "/kvorum/cluster/ha/fence-test", {"node": "n2"})
     await witness.fail("GET", "/nodes/n1/storage/nas/content")
@@ -337,7 +349,7 @@ async def test_no_failure_shows_a_secret(
         "/access/domains/ldap", "/access/domains/sso", "/access/users", "/cluster/log", "/cluster/problems",
         "/cluster/resources", "/cluster/tasks", DEVICES, "/nodes/n1/qemu/100/config", "/nodes/n1/storage",
         "/storage", "/storage/nas", "/kvorum/cluster/notifications/status",
-        METRICS, f"{METRICS}/influx", f"{METRICS}/otel",
+        METRICS, f"{METRICS}/influx", f"{METRICS}/otel", HEARTBEAT, "/kvorum/cluster/changes",
     ):  # fmt: skip
         assert not isinstance(await witness.call("GET", path), KvorumError), path
     # The stream of events is made of the published values and of the files outside priv.
