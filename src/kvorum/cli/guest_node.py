@@ -95,9 +95,11 @@ def _locate(client: Client, guest: str, here: str, type: str = "") -> tuple[str,
 
 
 def _destroys(command: str, parameters: Parameters) -> bool:
+    deleted = str(parameters.get("delete", "")).lower()
     if command in ("qm set", "pct set"):  # other volumes only become unused
-        deleted = str(parameters.get("delete", "")).lower()
         return "unused" in deleted or (bool(deleted) and parameters.get("force", "0") != "0")
+    if command in ("pvesr disable", "pvesr enable", "pvesr update"):  # the target may keep fewer replicas
+        return "points" in deleted or not {"points", "prune-points", "remove_job"}.isdisjoint(parameters)
     if command in ("qm timeline", "pct timeline"):
         return "go-back" in parameters or "delete" in parameters
     return command in DESTROYING or (command == "pct fsck" and parameters.get("force", "0") != "0")

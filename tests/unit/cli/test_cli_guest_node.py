@@ -97,6 +97,10 @@ def test_new_guests_jobs_and_local_paths_stay_local(api, line: str) -> None:
         "qm timeline db --delete one",
         "pct fsck db --force",
         "pvesr delete db-0",
+        "pvesr update db-0 --remove_job full",
+        "pvesr disable db-0 --points 1",
+        "pvesr update db-0 --prune-points keep-last=1",
+        "pvesr update db-0 --delete comment,points",
     ],
 )
 def test_what_destroys_data_needs_the_id(api, capsys, line: str) -> None:
