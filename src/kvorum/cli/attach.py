@@ -98,6 +98,8 @@ class _Session:
                     data = data[os.write(_DESCRIPTORS[kind], data) :]
                 self.send(messages.ACKNOWLEDGED)
             raise event
+        except BrokenPipeError:  # the program has not finished, so it ends as it would on this node
+            return 128 + signal.SIGPIPE
         finally:
             self.send((1000).to_bytes(2), _CLOSE)
             with contextlib.suppress(OSError):

@@ -94,6 +94,15 @@ async def test_the_program_is_hung_up_when_the_command_dies(pct: Pct) -> None:
     await command.communicate()
 
 
+async def test_a_closed_pipe_is_no_success(pct: Pct) -> None:
+    reader, writer = os.pipe()
+    os.close(reader)
+    command = await pct.start("yes", stdout=writer)
+    os.close(writer)
+    await command.communicate()
+    assert command.returncode == 128 + signal.SIGPIPE
+
+
 async def test_a_lost_connection_is_an_error(pct: Pct) -> None:
     command = await pct.start("echo ready; read line")
     assert command.stdout and command.stderr and await command.stdout.readline() == b"ready\n"
