@@ -97,6 +97,8 @@ async def test_a_lasting_failure_is_one_problem_but_a_guest_that_is_off_paused_o
     await becomes(cluster, "failed", step_s=40)
     (row,) = await listed(cluster, "service-failed")
     assert "status 2" in row["message"] and SECRET not in str(row) and cluster.runs_on(100) == "n1"
+    await cluster["n1"].restart_daemon()
+    assert [each["message"] for each in await listed(cluster, "service-failed")] == [row["message"]]
     for end, begin in (("suspend", "resume"), ("stop", "start")):
         await cluster.run("POST", f"{cluster.vm(100)}/status/{end}")
         await becomes(cluster, "idle")

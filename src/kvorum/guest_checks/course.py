@@ -13,6 +13,8 @@ FAILED_S = 180.0
 """How long a check must fail. The time of an operation on the guest does not count."""
 BOOT_S = 600.0
 """The same for a check that has not passed since the guest's start."""
+FREE_BOOTS = 4
+"""So many boots in a row get that time anew. Further ones are a loop, in which the service never works."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -9,19 +9,21 @@ import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Callable
+from pathlib import Path
 
+import msgspec
 from msgspec.structs import replace
 
 from kvorum.container.running import RunningContainer
 from kvorum.container.templates.image_record import Record
-from kvorum.core import clock
+from kvorum.core import clock, durable, lenient
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
 from kvorum.core.reconciler import TICK_S, Reconciler, Signal, running
 from kvorum.guest_checks import automatic
-from kvorum.guest_checks.course import BOOT_S, FAILED_S, PASSING_EVERY_S, Course, Result
+from kvorum.guest_checks.course import BOOT_S, FAILED_S, FREE_BOOTS, PASSING_EVERY_S, Course, Result
 from kvorum.guest_checks.probes import Probe
 from kvorum.guests import addresses, checks
 from kvorum.guests.checks import Check, Stored
@@ -82,6 +84,8 @@ class _Watch:
         self.course = Course(clock.now())
         self.result: Result | None = None
         self.answered = 0
+        self._boots = 1
+        """How many boots in a row the check has not passed in, if it does not pass in this one."""
         self.reconciler = Reconciler(f"check of {guest.config.label}", self._step, retry_s=PASSING_EVERY_S)
 
     def follow(self, stored: Stored | None) -> None:
@@ -92,6 +96,14 @@ class _Watch:
             self.course = Course(clock.now())
             self.result = None
             self.reconciler.wake()
+
+    def take_over(self, former: _Watch) -> None:
+        """Go on with the course of the boot before, if the guest reboots again and again without a pass."""
+        is_reboot = former.guest is self.guest and former.boot != self.boot
+        if is_reboot and former.check == self.check and not former.course.has_passed:
+            self._boots = former._boots + 1
+            if self._boots > FREE_BOOTS:
+                self.course, self.result = former.course, former.result
 
     def note(self, check: Check, result: Result, *, reaches: bool = True) -> None:
         """Take a result into the course."""
@@ -171,8 +183,16 @@ class _Watch:
 class GuestChecks:
     """The checks of this node's guests."""
 
-    def __init__(self, manager: GuestManager, is_temporary: Callable[[int], bool]) -> None:
-        """``is_temporary`` tells the guests of tests, which get no check by themselves."""
+    def __init__(self, manager: GuestManager, is_temporary: Callable[[int], bool], file: Path) -> None:
+        """``is_temporary`` tells the guests of tests, which get no check by themselves.
+
+        ``file`` keeps the problems through a restart of the daemon. It must vanish when the node reboots.
+        """
+        self._file = file
+        self._saved: dict[int, str] = {}
+        """The file's content: why each guest with a problem has failed."""
+        self._former: dict[int, _Watch] = {}
+        """The ended watches of guests that pause or reboot."""
         self._manager = manager
         self._is_temporary = is_temporary
         self._watches: dict[int, _Watch] = {}
@@ -191,13 +211,16 @@ class GuestChecks:
         events = [manager.changes, manager.publisher.states.watch, store.on_files(checks.FOLDER)]
         follower = Reconciler(
             "guests' checks",
-            self._follow,
+            self._step,
             on=[*events, self._results.watch],
             every_s=3 * TICK_S,  # HA's pause has no event here
             while_=lambda: self._has_work,
             pause_s=0.5,
         )
+        saved = await asyncio.to_thread(lenient.from_json_file, self._file, dict[int, str])
+        self._saved = saved or {}
         try:
+            await self._restore()
             async with running(follower):
                 yield
         finally:
@@ -241,6 +264,22 @@ class GuestChecks:
             if watch.course.state == "failed" and watch.result
         ]
 
+    async def _restore(self) -> None:
+        """Keep the problems from before the daemon's start, until their checks pass."""
+        if self._saved:
+            await self._follow()
+        for vmid in self._saved.keys() & self._watches.keys():
+            if (watch := self._watches[vmid]).check:
+                watch.course = Course(clock.now(), "failed", has_passed=True, failed_s=FAILED_S)
+                watch.result = Result(self._saved[vmid])
+
+    async def _step(self) -> None:
+        await self._follow()
+        failed = {vmid: each.failure for vmid in self._failed if (each := self._watches[vmid].result)}
+        if failed != self._saved:
+            await durable.in_thread(durable.write, self._file, msgspec.json.encode(failed))
+            self._saved = failed
+
     async def _follow(self) -> None:
         """Give each working guest with a check, or with a hope of one, its watch. Publish the states."""
         manager, found = self._manager, {}
@@ -248,8 +287,9 @@ class GuestChecks:
         for vmid, watch in tuple(self._watches.items()):
             is_same = manager.running(vmid) is watch.guest and _boot_of(watch.guest) == watch.boot
             if not (vmid in local and is_same and is_working(manager, watch.guest)):
-                del self._watches[vmid]
+                self._former[vmid] = self._watches.pop(vmid)
                 self._tasks.pop(vmid).cancel()
+        self._former = {id: each for id, each in self._former.items() if manager.running(id) is each.guest}
         for vmid in sorted(local):
             stored, guest = checks.read(manager.store, vmid), manager.running(vmid)
             is_wanted = guest is not None and (stored is not None or automatic.is_application(guest))
@@ -258,6 +298,8 @@ class GuestChecks:
                 self._tasks[vmid] = asyncio.create_task(watch.reconciler.run(), name=watch.reconciler.name)
             if vmid in self._watches:
                 self._watches[vmid].follow(stored)
+                if former := self._former.pop(vmid, None):
+                    self._watches[vmid].take_over(former)
             if stored and stored.check:
                 found[vmid] = self.status(vmid, stored.check)[0]
         statuses.publish(manager.store, found)

@@ -428,7 +428,8 @@ def guest_checks(base: Base) -> Part:
     from kvorum.guest_checks import file_systems, watch
 
     services, manager = base.services, base.services.get(GuestManager)
-    guests = services.add(watch.GuestChecks, watch.GuestChecks(manager, is_test_vm))
+    file = base.paths.run / "failed-checks.json"
+    guests = services.add(watch.GuestChecks, watch.GuestChecks(manager, is_test_vm, file))
     services.checks.add(watch.CHECK, guests.problems, on=[guests.failures.watch])
     usage = services.add(file_systems.FileSystems, file_systems.FileSystems(manager, is_test_vm))
     services.checks.add(file_systems.CHECK, usage.problems, on=[usage.changed.watch])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
+from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
 import pytest
@@ -31,7 +32,7 @@ NOTICED_S = course.PASSING_EVERY_S + course.FAILED_S + 5
 class Application:
     """Container 100. The checks in ``passing`` pass."""
 
-    def __init__(self) -> None:
+    def __init__(self, file: Path) -> None:
         self.store, self.changes = MemoryStore("n1"), Signal()
         self.passing, self.image = set[Check](), Record(values={})
         config = ContainerConfig.parse(100, "entrypoint: /start\n")
@@ -41,7 +42,7 @@ class Application:
         manager = Mock(store=self.store, registry=Registry(self.store), gate=self.gate)
         manager.running = manager.require_running = lambda vmid: self.guest
         manager.changes = manager.publisher.states.watch = self.changes.watch
-        self.checks = GuestChecks(manager, lambda vmid: False)
+        self.checks = GuestChecks(manager, lambda vmid: False, file)
 
     async def reboot(self, *ports: str, health: tuple[str, ...] = ()) -> None:
         self.image = Record(values={}, ports=ports, health_command=health)
@@ -61,8 +62,8 @@ class Application:
 
 
 @pytest.fixture
-async def app(monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Application]:
-    app = Application()
+async def app(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> AsyncIterator[Application]:
+    app = Application(tmp_path / "failed")
     await app.store.write("nodes/n1/lxc/100.conf", app.guest.config.document.render())
     run = AsyncMock(side_effect=lambda check: Result("" if check in app.passing else "it fails"))
     monkeypatch.setattr(Probe, "run", run)
@@ -92,6 +93,19 @@ async def test_a_guest_that_boots_gets_longer(broken: Application) -> None:
     await broken.reboot()
     assert not await broken.has_problem_after(course.BOOT_S - 10)
     assert await broken.has_problem_after(course.FAILING_EVERY_S + 10)
+
+
+async def test_a_guest_that_reboots_again_and_again_is_a_problem(broken: Application) -> None:
+    found = []
+    for _ in range(course.FREE_BOOTS + 3):
+        await broken.reboot()
+        found.append(await broken.has_problem_after(0.6 * course.BOOT_S))
+    assert found == [False] * course.FREE_BOOTS + [True] * 3
+    broken.passing = {OWN}
+    assert not await broken.has_problem_after(course.FAILING_EVERY_S + 1)
+    broken.passing = set()
+    await broken.reboot()
+    assert not await broken.has_problem_after(course.BOOT_S - 10)
 
 
 async def test_a_backup_begins_no_problem_and_ends_none(broken: Application) -> None:
