@@ -23,6 +23,7 @@ from kvorum.guest_checks.file_systems import FileSystems
 from kvorum.guests import checks
 from kvorum.guests.status import checks as statuses
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.protection import wording
 
 COMMAND, SECRET = "ready --password 'top secret'", "top secret"
 
@@ -184,8 +185,14 @@ async def test_a_check_fails_a_restore_test_only_after_it_has_passed_in_one(
             clock.current().advance(trial.FIRST_S)
         return test.result().log
 
+    async def verdict_says(words: str) -> bool:
+        (row,) = await cluster.call("GET", "/kvorum/cluster/protection")
+        return words in wording.paragraph(row)
+
     assert "passed: booted; service not checked, because its check has never passed" in await tested(2)
+    await eventually(lambda: verdict_says("service unchecked"))
     assert "passed: the service passed its check, and it booted" in await tested(0)
+    await eventually(lambda: verdict_says("service checked"))
     with pytest.raises(TaskFailed, match=r"its service failed its check .* status 2") as failure:
         await tested(2)
     assert SECRET not in str(failure.value)

@@ -20,6 +20,7 @@ from kvorum.guest_checks.probes import Probe
 from kvorum.guests import checks
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.storage import Volume
+from kvorum.storage.model import SERVICE_PASSED
 
 FIRST_S = 60.0
 """How long a check gets that has never passed in a test."""
@@ -65,4 +66,4 @@ async def judge(manager: GuestManager, test_vmid: int, backup: Volume | None, bo
             await checks.note(
                 manager.store, vmid, stored.check, lambda now: replace(now, tested=backup.ctime)
             )
-    return f"the service passed its check, and {booted}"
+    return f"{SERVICE_PASSED}, and {booted}"

@@ -21,6 +21,7 @@ from msgspec.structs import replace
 
 from kvorum.storage import StorageEntry, Volume, prune
 from kvorum.storage.identities import ORIGINAL
+from kvorum.storage.model import SERVICE_PASSED
 from kvorum.store import VALUE_BYTES, Store
 
 KEYS = ("backup-lists", *(f"backup-lists-{number}" for number in range(2, 9)))
@@ -53,6 +54,8 @@ class Entry(msgspec.Struct, frozen=True, array_like=True):
     """A checksum of the time in the newest backup's name, or 0. Its copies have the same one."""
     damaged: bool = False
     """Whether ``tested`` is the time at which damage was found, and not of a restore test."""
+    service_passed: bool = False
+    """Whether the guest's check has passed in that test."""
 
     @property
     def has_failed(self) -> bool:
@@ -99,7 +102,9 @@ def entries_of(volumes: Iterable[Volume]) -> tuple[Entry, ...]:
             test = None  # a backup that began after the damage was known has been read back in full
         if test is not None and entry.tested < test.time < _LAST_TIME and not entry.has_failed:
             entry = replace(entry, tested=test.time, passed=test.state == "ok", tested_backup=volume.ctime)
-            entry = replace(entry, damaged=test.damaged is not None)
+            entry = replace(
+                entry, damaged=test.damaged is not None, service_passed=SERVICE_PASSED in test.text
+            )
         found[key] = entry
     return tuple(found[key] for key in sorted(found))
 

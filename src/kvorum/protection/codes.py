@@ -198,10 +198,12 @@ class Code(StrEnum):
         "test-passed",
         "backup",
         Level.FINE,
-        "the restore test passed at {time}",
-        page="an {cause} backup passed its restore test {age} ago|restore test passed {age} ago",
+        "the restore test passed at {time}[, service {service}]",
+        page="an {cause} backup passed its restore test {age} ago[, service {service}]|"
+        "restore test passed {age} ago[, service {service}]",
         meaning="The last [restore test](../restore.md) has passed. The cause `older` means that it was "
-        "not of the newest backup.",
+        "not of the newest backup. `service` is `checked` if the guest's "
+        "[check](../monitoring.md#check-a-guests-service) has passed in it, and otherwise `unchecked`.",
     )
     TEST_FAILED = _Declared(
         "test-failed",

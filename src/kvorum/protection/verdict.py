@@ -59,6 +59,8 @@ class Statement(msgspec.Struct, frozen=True):
     """The nodes or storages that have the backup, unless ``storage`` says it all."""
     job: str | None = None
     """The backup job that a fault concerns."""
+    service: str | None = None
+    """For a passed restore test: ``checked``, or ``unchecked`` if the guest has only booted."""
 
 
 class Job(NamedTuple):
@@ -447,7 +449,8 @@ def _test(entries: Sequence[Entry]) -> Statement | None:
     if not last.tested:
         return Statement(Code.TEST_NONE, Level.NOTE)
     if last.passed:
-        return Statement(Code.TEST_PASSED, Level.FINE, last.tested, cause=None if copies else "older")
+        cause, service = None if copies else "older", "checked" if last.service_passed else "unchecked"
+        return Statement(Code.TEST_PASSED, Level.FINE, last.tested, cause=cause, service=service)
     return Statement(Code.TEST_FAILED, Level.GAP, last.tested)
 
 

@@ -133,6 +133,10 @@ class StorageStatus(msgspec.Struct, frozen=True, kw_only=True):
         return cls(total=total, used=total - free, avail=avail)
 
 
+SERVICE_PASSED = "the service passed its check"
+"""A test's text has this clause if the guest has done more than boot. **A stored format.**"""
+
+
 class Verification(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The result of a backup's last restore test, which checks whether the restored guest starts."""
 

@@ -477,7 +477,7 @@ export const VERDICTS = {
   "backup-in-cluster": {"part": "backup", "text": "no backup outside the cluster: add a place off site", "isAbsence": false},
   "backup-lacks": {"part": "backup", "text": "the newest lacks {names}", "isAbsence": false},
   "backup-leaves-out": {"part": "backup", "text": "leaves out {names}", "isAbsence": false},
-  "test-passed": {"part": "backup", "text": "an {cause} backup passed its restore test {age} ago|restore test passed {age} ago", "isAbsence": false},
+  "test-passed": {"part": "backup", "text": "an {cause} backup passed its restore test {age} ago[, service {service}]|restore test passed {age} ago[, service {service}]", "isAbsence": false},
   "test-failed": {"part": "backup", "text": "a backup was found {cause} {age} ago|restore test failed {age} ago", "isAbsence": false},
   "test-none": {"part": "backup", "text": "no restore test yet", "isAbsence": false},
   "replica-ok": {"part": "replica", "text": "on {node}, {age} old", "isAbsence": false},

@@ -1600,6 +1600,7 @@ export interface Answers {
           reason?: string;
           places?: Array<string>;
           job?: string;
+          service?: string;
         };
       }>;
     }>;
@@ -1979,6 +1980,7 @@ export interface Answers {
             reason?: string;
             places?: Array<string>;
             job?: string;
+            service?: string;
           }>;
         };
         ha: {
@@ -2016,6 +2018,7 @@ export interface Answers {
             reason?: string;
             places?: Array<string>;
             job?: string;
+            service?: string;
           }>;
         };
         backup: {
@@ -2053,6 +2056,7 @@ export interface Answers {
             reason?: string;
             places?: Array<string>;
             job?: string;
+            service?: string;
           }>;
         };
         targets: Array<string>;
@@ -2098,6 +2102,7 @@ export interface Answers {
         reason?: string;
         places?: Array<string>;
         job?: string;
+        service?: string;
       }>;
       test?: {
         code: "backup-ok" | "backup-none" | "backup-no-job" | "backup-pending" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-test-failed" | "backup-needless" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-second-away" | "backup-second-offline" | "backup-copy-missing" | "backup-in-cluster" | "backup-lacks" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-none" | "replica-needless" | "replica-missing" | "replica-catching-up" | "replica-abandoned" | "replica-leaves-out" | "replica-failing" | "replica-overdue" | "replica-alone" | "replica-away" | "replica-offline" | "replica-unusable" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays" | "ha-bound" | "ha-device-stays" | "ha-stays-off" | "ha-node-offline" | "ha-unknown";
@@ -2111,6 +2116,7 @@ export interface Answers {
         reason?: string;
         places?: Array<string>;
         job?: string;
+        service?: string;
       };
       replica: Array<{
         code: "backup-ok" | "backup-none" | "backup-no-job" | "backup-pending" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-test-failed" | "backup-needless" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-second-away" | "backup-second-offline" | "backup-copy-missing" | "backup-in-cluster" | "backup-lacks" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-none" | "replica-needless" | "replica-missing" | "replica-catching-up" | "replica-abandoned" | "replica-leaves-out" | "replica-failing" | "replica-overdue" | "replica-alone" | "replica-away" | "replica-offline" | "replica-unusable" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays" | "ha-bound" | "ha-device-stays" | "ha-stays-off" | "ha-node-offline" | "ha-unknown";
@@ -2124,6 +2130,7 @@ export interface Answers {
         reason?: string;
         places?: Array<string>;
         job?: string;
+        service?: string;
       }>;
       ha: Array<{
         code: "backup-ok" | "backup-none" | "backup-no-job" | "backup-pending" | "backup-missing" | "backup-overdue" | "backup-failed" | "backup-test-failed" | "backup-needless" | "backup-unknown" | "backup-beside-disk" | "backup-on-node" | "backup-second-away" | "backup-second-offline" | "backup-copy-missing" | "backup-in-cluster" | "backup-lacks" | "backup-leaves-out" | "test-passed" | "test-failed" | "test-none" | "replica-ok" | "replica-complete" | "replica-in-sync" | "replica-none" | "replica-needless" | "replica-missing" | "replica-catching-up" | "replica-abandoned" | "replica-leaves-out" | "replica-failing" | "replica-overdue" | "replica-alone" | "replica-away" | "replica-offline" | "replica-unusable" | "ha-starts" | "ha-moves" | "ha-none" | "ha-needless" | "ha-stays" | "ha-bound" | "ha-device-stays" | "ha-stays-off" | "ha-node-offline" | "ha-unknown";
@@ -2137,6 +2144,7 @@ export interface Answers {
         reason?: string;
         places?: Array<string>;
         job?: string;
+        service?: string;
       }>;
       template?: 0 | 1;
       excluded?: { [key: string]: string };

@@ -40,8 +40,9 @@ export const deVerdict: VerdictText = {
     "backup-test-failed": ({ age, storage, cause }) =>
       `vor ${age}${storage && `, auf ${storage}`}: ${cause || "Restore-Test fehlgeschlagen"}`,
     "backup-needless": () => "nicht nötig",
-    "test-passed": ({ age, cause }) =>
-      `Restore-Test${cause && " einer älteren Sicherung"} vor ${age} bestanden`,
+    "test-passed": ({ age, cause, service }) =>
+      `Restore-Test${cause && " einer älteren Sicherung"} vor ${age} bestanden` +
+      (service && (service === "checked" ? ", Dienst geprüft" : ", Dienst nicht geprüft")),
     "test-failed": ({ age, cause }) =>
       cause ? `eine Sicherung ist ${cause}, erkannt vor ${age}` : `Restore-Test vor ${age} fehlgeschlagen`,
     "test-none": () => "noch kein Restore-Test",

@@ -16,6 +16,7 @@ export interface Values {
   cause: string;
   percent: number;
   reason: string;
+  service: string;
 }
 
 const findings = Object.fromEntries(

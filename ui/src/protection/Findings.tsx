@@ -60,6 +60,7 @@ export function useFindingText(nowMs: number): (finding: Finding) => string {
     cause = "",
     percent = 0,
     reason = "",
+    service = "",
     job,
   }) => {
     const causes: Readonly<Partial<Record<string, string>>> =
@@ -73,6 +74,7 @@ export function useFindingText(nowMs: number): (finding: Finding) => string {
       node,
       percent,
       reason,
+      service,
     });
     return job === undefined ? text : v.ofJob(text, job);
   };
