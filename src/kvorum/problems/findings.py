@@ -19,7 +19,7 @@ from kvorum.ha.status.guest_states import parsed_resources, parsed_status
 from kvorum.ha.status.reports import CRM, LRM
 from kvorum.notifications import outages
 from kvorum.problems import acknowledgements, cluster, report
-from kvorum.problems.causes import Surroundings, by_cause, calmed, with_returns
+from kvorum.problems.causes import Cause, Surroundings, by_cause, calmed, with_returns
 from kvorum.problems.cluster import Entry
 from kvorum.problems.listing import Placement, Rights, listing
 from kvorum.replication.records.config import jobs
@@ -46,14 +46,20 @@ def listed(
     return listing(findings, is_allowed, placement, only_node)
 
 
-def open_errors(store: Store) -> list[str]:
-    """Returns the codes of the cluster's errors whose causes nobody has acknowledged."""
+def all_causes(store: Store) -> tuple[list[Cause], acknowledgements.Acknowledgements]:
+    """Returns the causes of all the cluster's problems, and what people have acknowledged."""
     findings = listed(store, store.published(report.KEY), lambda path, privilege: True)
     known = acknowledgements.parse(Edit(store).text(acknowledgements.FILE))
+    return list(by_cause(findings, surroundings(store))), known
+
+
+def open_errors(store: Store) -> list[str]:
+    """Returns the codes of the cluster's errors whose causes nobody has acknowledged."""
+    causes, known = all_causes(store)
     return sorted(
         {
             each.problem.code
-            for cause in by_cause(findings, surroundings(store))
+            for cause in causes
             if not (cause.id in known and known[cause.id].covers(cause))
             for each in (*cause.entries, *cause.consequences)
             if each.problem.severity is Severity.ERROR

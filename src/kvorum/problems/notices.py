@@ -15,12 +15,12 @@ from kvorum.core.problems import ObjectType, Problem, Severity
 from kvorum.guests.status.statistics import read_records
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
-from kvorum.problems import acknowledgements, report, returns
+from kvorum.problems import report, returns
 from kvorum.problems.acknowledgements import Acknowledgements
-from kvorum.problems.causes import AWAY, Cause, by_cause, cause_id
+from kvorum.problems.causes import AWAY, Cause, cause_id
 from kvorum.problems.cluster import Entry
-from kvorum.problems.findings import listed, surroundings
-from kvorum.store import Edit, Store
+from kvorum.problems.findings import all_causes
+from kvorum.store import Store
 
 EVENT = "problem"
 SETTLE_S, FORGET_S = 60.0, 3600.0
@@ -156,9 +156,7 @@ def register(conditions: Conditions, store: Store) -> None:
     new = NewProblems()
 
     async def find(reported: Collection[str], now: float) -> Collection[str]:
-        findings = listed(store, store.published(report.KEY), lambda path, privilege: True)
-        known = acknowledgements.parse(Edit(store).text(acknowledgements.FILE))
-        return new.step(by_cause(findings, surroundings(store)), known, reported, now)
+        return new.step(*all_causes(store), reported, now)
 
     def event(keys: Sequence[str]) -> Event:
         guests = (guest for records in read_records(store).values() for guest in records)
