@@ -67,6 +67,16 @@ def test_a_chatty_file_does_not_push_out_the_history_of_others(past: Past) -> No
     assert past.revision_counts() == {"chatty": REVISIONS_PER_FILE, "quiet": 1}
 
 
+@pytest.mark.xfail(strict=True, reason="locks and scheduled snapshots use up the revisions of a file")
+def test_a_guest_s_change_outlasts_three_days_of_hourly_snapshots(past: Past) -> None:
+    path = "nodes/n1/lxc/200.conf"
+    past.change(path, before=b"memory: 512\n")
+    for _ in range(3 * 24):
+        for before in (b"memory: 256\n", b"lock: snapshot\nmemory: 256\n"):
+            past.change(path, before=before)
+    assert (b"memory: 512\n",) in past.reading.execute("SELECT before FROM history").fetchall()
+
+
 def test_excess_history_is_pruned_at_the_start(tmp_path: Path, past: Past) -> None:
     past.change("chatty", 100)
     for _ in range(24):

@@ -256,7 +256,7 @@ export const deAdmin: Shape<typeof enAdmin> = {
     destroyed: "Gelöscht",
     omitted: (count) => `und ${count} weitere`,
     unknownUser: "Unbekannt: Dieser Knoten war nicht erreichbar",
-    empty: "In den letzten sieben Tagen wurde nichts geändert.",
+    empty: "Keine Änderungen im Verlauf, der höchstens sieben Tage umfasst.",
   },
   logs: {
     loggedIn: (user) => `${user} hat sich angemeldet`,

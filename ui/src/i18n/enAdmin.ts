@@ -252,7 +252,7 @@ export const enAdmin = {
     destroyed: "Deleted",
     omitted: (count: number) => `and ${count} more`,
     unknownUser: "Unknown: this node was away",
-    empty: "Nothing has changed in the last seven days.",
+    empty: "No changes in the history, which has at most seven days.",
   },
   logs: {
     loggedIn: (user: string) => `${user} logged in`,

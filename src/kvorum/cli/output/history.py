@@ -68,4 +68,4 @@ def changes(value: Any, presentation: Presentation) -> str:
     ]
     for line, row in zip(lines, reversed(value), strict=True):
         line[-1] += f"; and {row['omitted']} more" if "omitted" in row else ""
-    return columns(lines) if lines else "No changes in the last seven days.\n"
+    return columns(lines) if lines else "No changes in the history, which has at most seven days.\n"
