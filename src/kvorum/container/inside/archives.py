@@ -59,6 +59,7 @@ _CREATE = (
     *_ATTRIBUTES,
     "--format=posix",
     "--sparse",
+    "--sort=inode",  # a folder's own order jumps all over the disk, and a backup is read in pieces of 4 MiB
     "--blocking-factor=512",
     "--warning=no-file-ignored",
 )

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import io
 import os
 import shutil
 import stat
@@ -122,6 +123,14 @@ def test_a_backups_acls_name_no_account_of_the_node(root: Path) -> None:
     os.setxattr(root / "file", "system.posix_acl_access", acl(1))  # Debian's user "daemon"
     stream = subprocess.run(archives.packing(Tree(Volume(root)), []), capture_output=True, check=True).stdout
     assert b"user:1:r--" in stream
+
+
+def test_files_are_read_in_the_order_of_their_inodes(root: Path) -> None:
+    make_tree(root, {f"mail{number}": "x" for number in range(50)})
+    stream = subprocess.run(archives.packing(Tree(Volume(root)), []), capture_output=True, check=True).stdout
+    with tarfile.open(fileobj=io.BytesIO(stream)) as archive:
+        inodes = [(root / each.name).stat().st_ino for each in archive if each.isfile()]
+    assert len(inodes) == 50 and inodes == sorted(inodes)
 
 
 async def test_only_the_listed_volumes_are_written(tmp_path: Path, small: Path) -> None:
