@@ -15,6 +15,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.core.problems import Object, Problem, Severity
 from kvorum.notifications import heartbeat
 from kvorum.notifications.senders import Senders
+from kvorum.problems import report
 from kvorum.problems.findings import open_errors
 from kvorum.protection import gap_record
 from kvorum.protection.gaps import Gaps
@@ -113,6 +114,15 @@ async def test_the_heartbeat_stops_for_an_error_until_it_is_acknowledged_and_wit
         assert await callers() == ["n2"]
         await cluster["n3"].kill()
         assert await callers() == []
+
+
+async def test_the_heartbeat_stops_while_a_node_can_t_tell_its_errors(three_nodes: ThreeNodes) -> None:
+    cluster = three_nodes
+    for node in cluster.nodes:
+        await cluster.call("POST", "/cluster/problems", on=node)
+    assert "node-silent" not in open_errors(cluster["n1"].store)
+    cluster["n2"].store.keep_published(report.KEY, None)
+    assert "node-silent" in open_errors(cluster["n1"].store)
 
 
 async def test_only_a_lasting_failure_of_the_heartbeat_is_a_problem(

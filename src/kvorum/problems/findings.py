@@ -54,7 +54,10 @@ def all_causes(store: Store) -> tuple[list[Cause], acknowledgements.Acknowledgem
 
 
 def open_errors(store: Store) -> list[str]:
-    """Returns the codes of the cluster's errors whose causes nobody has acknowledged."""
+    """Returns the codes of the cluster's errors whose causes nobody has acknowledged.
+
+    A node without a report counts too, because it runs no checks, and its errors are unknown.
+    """
     causes, known = all_causes(store)
     return sorted(
         {
@@ -62,7 +65,7 @@ def open_errors(store: Store) -> list[str]:
             for cause in causes
             if not (cause.id in known and known[cause.id].covers(cause))
             for each in (*cause.entries, *cause.consequences)
-            if each.problem.severity is Severity.ERROR
+            if each.problem.severity is Severity.ERROR or each.problem.code == cluster.NODE_SILENT.code
         }
     )
 
