@@ -33,6 +33,9 @@ def main(prog: str | None = None, argv: Sequence[str] | None = None, parent: str
 
     ``parent`` is the word that the user typed before the command's name, as in ``kvorum qm``.
     """
+    for name, mode in (("stdin", "r"), ("stdout", "w"), ("stderr", "w")):
+        if getattr(sys, name) is None:  # the caller has closed it, so a socket would get its descriptor
+            setattr(sys, name, Path(os.devnull).open(mode))  # noqa: SIM115
     program = prog or Path(sys.argv[0]).name
     words = list(sys.argv[1:] if argv is None else argv)
     if isinstance(sys.stdout, io.TextIOWrapper):

@@ -103,6 +103,12 @@ async def test_a_closed_pipe_is_no_success(pct: Pct) -> None:
     assert command.returncode == 128 + signal.SIGPIPE
 
 
+async def test_a_closed_input_is_an_empty_one(pct: Pct) -> None:
+    command = await pct.start("cat", stdin=None, preexec_fn=lambda: os.close(0))
+    assert await asyncio.wait_for(command.communicate(), 20) == (b"", b"")
+    assert command.returncode == 0
+
+
 async def test_a_lost_connection_is_an_error(pct: Pct) -> None:
     command = await pct.start("echo ready; read line")
     assert command.stdout and command.stderr and await command.stdout.readline() == b"ready\n"
