@@ -504,6 +504,14 @@ async def test_a_killed_daemon_leaves_nothing_of_two_points(
         await point_guest.assert_nothing_left()
 
 
+async def test_a_replication_does_not_count_a_stop_as_a_failure(point_guest: PointGuest) -> None:
+    await point_guest.node.manager.start(100)
+    with pytest.raises(GuestLocked, match=r"the VM stopped while its disks were being read"):
+        async with point_guest.points.take(100, "run", point_guest.log, origin=Origin.REPLICATION) as point:
+            await point_guest.node.manager.stop(100)
+            await point_guest.read(point.disks["scsi0"])
+
+
 async def test_a_guest_that_ends_or_starts_ends_the_point(point_guest: PointGuest) -> None:
     await point_guest.node.manager.start(100)
     with pytest.raises(GuestError, match=r"the VM stopped while its disks were being read"):

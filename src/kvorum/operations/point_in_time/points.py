@@ -684,6 +684,8 @@ class PointsInTime(Participant):
             return str(error)
         noun, pause = active.point.config.type.noun, self._manager.gate.pause_of(active.point.vmid)
         if await active.guest.process.wait(QEMU_EXIT_WAIT_S):
+            if active.layer == running.REPLICATION:  # the job is not broken, and runs again soon
+                active.error = GuestLocked
             return f"the {noun} stopped while its disks were being read"
         if pause and not error.code:  # a frozen QEMU sends no error
             return f"{error}; the {noun} was {pause}"
