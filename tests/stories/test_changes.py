@@ -48,6 +48,25 @@ async def test_the_list_follows_a_guest_and_outlasts_its_node(three_nodes: Three
     assert await listed(cluster, on="n3", vmid=100, limit=1) == ["root@pam 100 - snapshot one"]
 
 
+async def test_an_operation_with_several_writes_is_put_down_to_its_user(three_nodes: ThreeNodes) -> None:
+    cluster, vm = three_nodes, "/nodes/n1/qemu/100"
+    await cluster.create(100, scsi0="shared:0.01,format=qcow2")
+    await admit_anna(cluster, 100)
+    await cluster.run("POST", f"{vm}/snapshot", {"snapname": "one"})
+    await cluster.call("PUT", f"{vm}/config", {"memory": 48})
+    for _ in range(2):
+        await cluster.run("POST", f"{vm}/snapshot/one/rollback", user=ANNA)
+    await cluster.run("DELETE", f"{vm}/snapshot/one", user=ANNA)
+    await cluster.run("POST", f"{vm}/template", user=ANNA)
+    lines = (await listed(cluster, vmid=100))[3:]
+    assert lines[:3] == [
+        "anna@pve 100 + rollback one; memory 48 → 32",
+        "anna@pve 100 + rollback one",
+        "anna@pve 100 - snapshot one",
+    ]
+    assert {line.split()[0] for line in lines[3:]} == {ANNA}
+
+
 async def test_secrets_other_guests_and_an_ids_former_guest_stay_hidden(three_nodes: ThreeNodes) -> None:
     cluster, store = three_nodes, three_nodes.store
     for text in ("hostname: old\n", "hostname: former\n"):

@@ -89,6 +89,11 @@ async def test_a_lasting_failure_is_one_problem_but_a_guest_that_is_off_paused_o
         await cluster.call("PUT", path(cluster), {"command": COMMAND})
     assert await cluster.call("GET", path(cluster)) == {"type": "none"}
     inside.status = 0
+    for line in ("true && false", "echo hi|grep no", "true; false", "cat <file", "(false)"):
+        with pytest.raises(ParameterError, match="runs without a shell"):
+            await cluster.call("PUT", path(cluster), {"command": line})
+    await cluster.call("PUT", path(cluster), {"command": "sh -c 'true && true' \\; \"|\" http://a/#b"})
+    assert inside.started.pop() == ["sh", "-c", "true && true", ";", "|", "http://a/#b"]
     await cluster.call("PUT", path(cluster), {"command": COMMAND})
     assert inside.started[0] == ["ready", "--password", SECRET]
     assert cluster.config(100).document.render() == configuration, "the previous release reads this file"

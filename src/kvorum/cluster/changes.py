@@ -139,13 +139,20 @@ def _guest_change(vmid: int, revisions: Sequence[Revision]) -> Change | None:
         before, after = (parse_config(vmid, _text(data), path) for path, data in (old, new))
         if before.lock in ("create", "clone") and not before.disks:  # it only reserved the new guest's id
             return None
-        items = _differences(_settings(before, old[0]), _settings(after, new[0]), _MASKS.value)
+        items = [Item(key="rollback", new=name) for name in _rollbacks(before) - _rollbacks(after)]
+        items += _differences(_settings(before, old[0]), _settings(after, new[0]), _MASKS.value)
     for each in revisions:
         if _GUEST_RULES.fullmatch(each.path):
             items += _differences(
                 _lines(_text(each.before), "firewall"), _lines(_text(each.after), "firewall")
             )
     return {**_change(revisions[0], items), "vmid": vmid} if items else None
+
+
+def _rollbacks(config: GuestConfig) -> set[str]:
+    """Returns the snapshot to which the guest is going back, if there is one."""
+    snapshots = snapshot_tree.snapshots(config).items()
+    return {_printable(name) for name, each in snapshots if each.step is snapshot_tree.Step.ROLL_BACK}
 
 
 def _settings(config: GuestConfig, path: str) -> _Entries:

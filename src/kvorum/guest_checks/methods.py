@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 from typing import Literal, NotRequired, TypedDict
 
@@ -24,6 +25,8 @@ _VM = "/kvorum/nodes/{node}/qemu/{vmid}/check"
 _CONTAINER = "/kvorum/nodes/{node}/lxc/{vmid}/check"
 _AUDIT = Privilege("/vms/{vmid}", "VM.Audit")
 _OPTIONS = Privilege("/vms/{vmid}", "VM.Config.Options")
+_QUOTED = re.compile(r"""\\.|'[^']*+'|"(?:\\.|[^"\\])*+(?:"|$)""")
+_OPERATOR = re.compile(r"[|&;<>()]+")
 _RUNS_COMMANDS = {
     GuestType.VM: ("VM.GuestAgent.Unrestricted",),
     GuestType.CONTAINER: ("VM.Console", "VM.Config.Options"),  # as for root's shell
@@ -36,7 +39,7 @@ class _Choice(Parameters):
         None,
         max_length=4096,
         description="A command inside the guest that ends with status 0 while the service works, such as "
-        "pg_isready. Quote its arguments as in a shell.",
+        "pg_isready. It runs without a shell. Put an argument with spaces in quotation marks.",
     )
 
 
@@ -152,6 +155,8 @@ def _chosen(ctx: Context, p: _Choice, vmid: int, type: GuestType, address: str =
         raise ParameterError({"command": "a quotation mark or a backslash is left open; close it"}) from None
     if not (words and words[0] and p.command.isprintable()):
         raise ParameterError({"command": "write a program and its arguments, on one line"})
+    if operator := _OPERATOR.search(_QUOTED.sub("", p.command)):  # "true && false" would always pass
+        raise ParameterError({"command": f"it runs without a shell; for '{operator[0]}', write: sh -c '…'"})
     return Check(command=tuple(words))
 
 

@@ -34,7 +34,7 @@ class NodeQuestion(OnBehalf, ChangesQuestion):
 @method("GET", "/kvorum/cluster/changes", permission=LoggedIn(), protected=True,
         commands=(Command("pvecm changes", "vmid"),))  # fmt: skip
 async def list_changes(ctx: Context, p: ChangesQuestion) -> list[Change]:
-    """List who changed what, newest first and for up to seven days.
+    """List who changed what, for up to seven days. The API has the newest first, and the command last.
     You see the guests that you may audit, and with Sys.Audit on / the cluster's settings. Secrets are masked.
     """
     if p.vmid is not None:

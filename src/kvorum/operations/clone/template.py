@@ -111,7 +111,7 @@ class Templates:
             await self._record_disk(vmid, disk)
             try:
                 await self._registry.replace(config, locked, who=who)
-                await self._convert(locked, disk, log)
+                await self._convert(locked, disk, log, who)
             except BaseException:
                 self.finisher.needs_recovery.set()
                 raise
@@ -158,7 +158,7 @@ class Templates:
             if self._is_converting(vmid):
                 if conversion := await asyncio.to_thread(self._intent(vmid).read):
                     only_disk = conversion.disk
-                await self._convert(self._registry.config(vmid), only_disk, log)
+                await self._convert(self._registry.config(vmid), only_disk, log, "root@pam")
                 await self._record_disk(vmid, "")
         except (KvorumError, TimeoutError) as error:
             will_retry = self._is_converting(vmid)
@@ -169,7 +169,7 @@ class Templates:
             if will_retry:
                 self.finisher.needs_recovery.set()
 
-    async def _convert(self, config: GuestConfig, only_disk: str, log: TaskLog) -> None:
+    async def _convert(self, config: GuestConfig, only_disk: str, log: TaskLog, who: str) -> None:
         """Convert the disks to base images, then save their new names and unlock the guest.
 
         If one disk can't be converted, the guest is still unlocked, and the new names of the disks converted
@@ -185,4 +185,4 @@ class Templates:
         finally:
             after = config.edit(bases, frozenset({"lock"}))
             moved = {config.disks[key].file: after.disks[key].file for key in bases}
-            await self._registry.replace(config, after, who="root@pam", moved=moved)
+            await self._registry.replace(config, after, who=who, moved=moved)

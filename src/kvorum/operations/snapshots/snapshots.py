@@ -311,7 +311,7 @@ class Snapshots:
                 await self._registry.replace(config, marked, who=who)
             finally:
                 # A write that raised an error may still have recorded the rollback, which must then finish.
-                await run_to_completion(self._finish_or_undo(vmid, log))
+                await run_to_completion(self._finish_or_undo(vmid, log, who))
             after = self._registry.config(vmid)
             if after.lock == Step.ROLL_BACK.lock:
                 raise GuestError(
@@ -337,7 +337,7 @@ class Snapshots:
                     f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
                 )
 
-    async def _apply_rollback(self, config: GuestConfig, snapshot: Snapshot, log: TaskLog) -> None:
+    async def _apply_rollback(self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, who: str) -> None:
         """Carry out a recorded rollback: stop the guest, roll back its disks, and write the configuration."""
         vmid = config.vmid
         if self._manager.running(vmid) is not None:
@@ -355,9 +355,9 @@ class Snapshots:
         after = tree.rolled_back(config, snapshot.name, str(uuid.uuid4()))
         if snapshot.whole_disks:  # the guest is about to change these, so the snapshot is no more
             after = tree.unlocked(tree.marked(after, snapshot.name, Step.DELETE))
-        await self._registry.replace(config, after, who="root@pam", rewritten=volumes.values())
+        await self._registry.replace(config, after, who=who, rewritten=volumes.values())
         if snapshot.whole_disks:
-            await self._delete(after, tree.snapshot(after, snapshot.name), log)
+            await self._delete(after, tree.snapshot(after, snapshot.name), log, who)
 
     async def _resume_from_memory(
         self, config: VmConfig, snapshot: Snapshot, volume: VolumeId, log: TaskLog
@@ -425,7 +425,7 @@ class Snapshots:
             marked = tree.marked(config, name, Step.DELETE)
             try:
                 await self._registry.replace(config, marked, who=who)
-                await self._delete(marked, tree.snapshot(marked, name), log, force=force)
+                await self._delete(marked, tree.snapshot(marked, name), log, who, force=force)
             except BaseException:
                 self.finisher.needs_recovery.set()
                 await run_to_completion(warn_on_error(self._unlock(vmid), log))
@@ -433,7 +433,7 @@ class Snapshots:
             log.line(result(f"snapshot '{name}' of {config.label} is deleted"))
 
     async def _delete(
-        self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, *, force: bool = False
+        self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, who: str, *, force: bool = False
     ) -> None:
         after = tree.deleted(config, snapshot.name)
         volumes = [snapshot.memory] if snapshot.memory is not None else []
@@ -448,7 +448,7 @@ class Snapshots:
             await (await self._disks(config.vmid)).delete(
                 snapshot.disks, snapshot.name, permit, log, force=force
             )
-            await self._registry.replace(config, after, who="root@pam", permit=permit)
+            await self._registry.replace(config, after, who=who, permit=permit)
 
     async def _unlock(self, vmid: int) -> None:
         """Unlock the guest after a snapshot's deletion has failed, so that it is usable until the retry."""
@@ -467,7 +467,7 @@ class Snapshots:
     def _needs_recovery(self, vmid: int) -> bool:
         return tree.unsettled(self._registry.config(vmid))
 
-    async def _finish_or_undo(self, vmid: int, log: TaskLog) -> None:
+    async def _finish_or_undo(self, vmid: int, log: TaskLog, who: str = "root@pam") -> None:
         """Complete or undo the snapshot operations that are marked as unfinished in a guest's configuration.
 
         If this fails, logs a warning and retries later.
@@ -490,9 +490,9 @@ class Snapshots:
                             "removed"
                         )
                     case Step.ROLL_BACK:
-                        await self._apply_rollback(config, snapshot, log)
+                        await self._apply_rollback(config, snapshot, log, who)
                     case Step.DELETE:
-                        await self._delete(config, snapshot, log)
+                        await self._delete(config, snapshot, log, "root@pam")
         except (KvorumError, TimeoutError) as error:
             log.warn(
                 f"{self._registry.label(vmid)}: can't finish or undo an operation on its snapshots: {error}; "
