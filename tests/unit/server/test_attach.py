@@ -43,7 +43,8 @@ class Pct:
 
 @pytest.fixture
 def pct(cluster: Cluster, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Pct:  # noqa: F811
-    (program := tmp_path / "lxc-attach").write_text('#!/bin/sh\nshift 4\nexec "$@"\n')
+    # Tests that a shell runs in the background ignore SIGINT, and their programs would inherit that.
+    (program := tmp_path / "lxc-attach").write_text('#!/bin/sh\nshift 4\nexec env --default-signal "$@"\n')
     program.chmod(0o755)
     monkeypatch.setattr(lxc_commands, "PROGRAMS", str(tmp_path))
     monkeypatch.setattr(ContainerRunner, "require", lambda self, vmid: None)
