@@ -54,8 +54,11 @@ async def test_a_guest_that_still_runs_here_is_meant_before_its_successor(three_
     assert nodes == ["n1", "n2"]
 
 
-async def test_one_list_has_the_guests_of_all_nodes(three_nodes: ThreeNodes) -> None:
-    cluster = three_nodes
+async def test_one_list_has_the_guests_of_all_nodes(
+    three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    cluster, publish = three_nodes, checks.publish
+    monkeypatch.setattr(checks, "publish", lambda *_: None)  # or the nodes would take the states back
     await cluster.create(100, "n2", name="db")
     await cluster.run("POST", "/nodes/n2/qemu/100/status/start")
     await cluster.store.write("nodes/n3/lxc/200.conf", b"hostname: web\n")
@@ -63,7 +66,7 @@ async def test_one_list_has_the_guests_of_all_nodes(three_nodes: ThreeNodes) -> 
         lambda: any(each.status == "running" for each in read_records(cluster["n1"].store).get("n2", ()))
     )
     for node, vmid in (("n2", 100), ("n3", 200)):
-        checks.publish(cluster[node].store, {vmid: checks.Status(5432, "failed")})
+        publish(cluster[node].store, {vmid: checks.Status(5432, "failed")})
     cluster.set_online("n3", False)
     lines = guests(await cluster.call("GET", "/kvorum/cluster/guests"), Presentation()).splitlines()
     assert [line.split() for line in lines] == [

@@ -51,6 +51,7 @@ EXCEPTIONS = {
         operations/volumes/preconditions moving/before_move moving/methods""",
     "containers take another branch": """
         backup/restore/ backup/restore_test/boot guests/config/references:remedy operations/rights/settings
+        guest_checks/file_systems guest_checks/methods:set_for_vm guest_checks/probes:_connect
         lifecycle/stale_locks:_explain operations/disk_move/reassign:check operations/disk_move/rescan
         guests/claims:waiting_for guests/claims:check_no_vm_waits""",
     "no guest has the id, or the message is about no single guest": """
