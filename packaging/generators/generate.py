@@ -35,6 +35,8 @@ EVENTS: Mapping[str, object] = {
     "cluster": MembershipChange,
     "resource": GuestRow | NodeRow | StorageRow | Removal,
     "task": TaskRow,
+    "votes": dict[str, str],
+    "problems": dict[str, str],
     "log": Line,
     "progress": Progress,
     "end": End,

@@ -1,7 +1,7 @@
 import { QueryClientProvider } from "@tanstack/react-query";
 import { StrictMode } from "react";
 import { createRoot } from "react-dom/client";
-import { liveData } from "./api/live";
+import { liveData } from "./api/query";
 import { resumeSession } from "./api/session";
 import { LANGUAGES, loadTexts, setTexts } from "./i18n/current";
 import { chosenLanguage, TextProvider } from "./i18n/text";

@@ -53,6 +53,9 @@ class AccessAuthority(Authority):
         """
         return self._current_permissions().of(identity.name, self._clock()).named_paths()
 
+    def grants(self, identity: Identity) -> object:
+        return self._current_permissions().of(identity.name, self._clock()).granted
+
     def groups(self, user: str) -> frozenset[str] | None:
         return self.config.groups_of(user) if user in self.config.users else None
 

@@ -16,6 +16,7 @@ from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.returned import watch_for_removal
 from kvorum.cluster.leave.steps import recover_leave
 from kvorum.cluster.qdevice.follower import DeviceFollower
+from kvorum.cluster.qdevice.vote import VoteWatch
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
@@ -53,6 +54,7 @@ async def running(
         watch_for_removal(cluster),
         renew(cluster.store, cluster.paths),
         qdevice.follow(),
+        VoteWatch(cluster.store).reconciler.run(),
         watcher.watch(),
         votes.reconciler.run(),
         forget_returned_nodes(cluster.store),

@@ -182,7 +182,9 @@ def _shape(
     voters = tuple(Voter(names[n], weights[n], n in present) for n in sorted(names))
     device = _device(options, votes, local)
     borrowed = sum(max(0, count - weights.get(nodeid, count)) for nodeid, count in present.items())
-    expected = _expected(local, voters, device)
+    # When all nodes are back, Corosync counts the borrowed votes until they are given back, a moment later.
+    is_giving_back = borrowed and all(voter.present for voter in voters)
+    expected = None if is_giving_back else _expected(local, voters, device)
     return Shape(voters, device, _rules(options), expected, len(_links(keys)), borrowed=borrowed)
 
 

@@ -159,6 +159,10 @@ class Authority(Protocol):
         """
         ...
 
+    def grants(self, identity: Identity) -> object:
+        """Returns a value that differs from an earlier one if the caller's permissions have changed."""
+        ...
+
     def groups(self, user: str) -> frozenset[str] | None:
         """Returns the groups of a user, or ``None`` if the user does not exist."""
         ...

@@ -16,13 +16,17 @@ class FileChange(TypedDict):
 
 
 class MembershipChange(TypedDict):
-    """The quorum or the nodes that are online have changed. ``reason`` says why changes are refused."""
+    """The quorum or the nodes that are online have changed. ``reason`` says why changes are refused.
+
+    ``awaits`` names the joining and rebooting nodes, if the cluster lacks quorum only for lack of them.
+    """
 
     name: str | None
     quorate: bool
     reason: str
     online: list[str]
     offline: list[str]
+    awaits: NotRequired[list[str]]
 
 
 class Removal(TypedDict):

@@ -17,6 +17,7 @@ from msgspec import UNSET
 
 from kvorum.access import Pool, UserConfig
 from kvorum.access.files import user_cfg
+from kvorum.cluster.planned import NodeState, node_states
 from kvorum.core import lenient
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
@@ -84,7 +85,9 @@ class ResourceRows:
     def _node_rows(self) -> Mapping[str, tuple[bytes, bytes]]:
         store = self._store
         records, planned = store.published(record.KEY), absences.planned(store)
-        return self._nodes.of((store.membership, records, self._ha.in_maintenance(), planned))
+        in_maintenance = self._ha.in_maintenance()
+        states = node_states(store, records.keys(), in_maintenance)
+        return self._nodes.of((store.membership, records, in_maintenance, planned, states))
 
     def storages(self) -> Mapping[tuple[str, str], bytes]:
         """Maps each (node name, storage name) to the storage's JSON row, in sorted order."""
@@ -121,10 +124,10 @@ class ResourceRows:
                 }
             name, tags = configured_labels(self._store, node, vmid)
             name, type = names.get(vmid) or name, GuestType.of_id(paths, vmid)
+            note = notes.get(vmid, NO_NOTE)
+            is_moving = vmid in names and node in published and note.recovered_from is UNSET
             rows[vmid] = _encoder.encode(
-                resources.silent_guest_row(
-                    vmid, node, name or UNSET, notes.get(vmid, NO_NOTE), tags or UNSET, type
-                )
+                resources.silent_guest_row(vmid, node, name or UNSET, note, tags or UNSET, type, is_moving)
             )
         stray_rows = {
             record.vmid: _encoder.encode(resources.guest_row(record, node, notes.get(record.vmid, NO_NOTE)))
@@ -181,9 +184,11 @@ def _decoded(data: bytes) -> list[GuestRecord]:
 
 
 def _make_nodes(
-    inputs: tuple[Membership, Published, frozenset[str], Mapping[str, absences.Absence]],
+    inputs: tuple[
+        Membership, Published, frozenset[str], Mapping[str, absences.Absence], Mapping[str, NodeState]
+    ],
 ) -> dict[str, tuple[bytes, bytes]]:
-    membership, published, in_maintenance, planned = inputs
+    membership, published, in_maintenance, planned, states = inputs
     decoded = {
         name: node_record
         for name, data in published.items()
@@ -191,6 +196,7 @@ def _make_nodes(
     }
     rows = resources.node_rows(Snapshot(membership, decoded, {}, {}))
     for row in rows:
+        row["kvorum-state"] = states[row["node"]]
         if row["node"] in in_maintenance:
             row["kvorum-maintenance"] = True
         if (absence := planned.get(row["node"])) is not None:

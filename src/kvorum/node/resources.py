@@ -17,6 +17,7 @@ from typing import Literal, NamedTuple, NotRequired, TypedDict
 import msgspec
 from msgspec import UNSET, UnsetType
 
+from kvorum.cluster.planned import NodeState
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VMID_MIN
 from kvorum.guests.status.checks import State, Status
@@ -31,6 +32,7 @@ _OWN_FIELDS = {
     "recovered_from": "kvorum-recovered-from",
     "trouble": "kvorum-trouble",
     "crashed": "kvorum-crashed",
+    "moving": "kvorum-moving",
     "ha_paused": "kvorum-ha-paused",
     "check": "kvorum-check",
     "check_state": "kvorum-check-state",
@@ -71,6 +73,8 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_
     trouble: str | UnsetType = UNSET
     crashed: int | UnsetType = UNSET
     """When a stopped guest has crashed, in Unix seconds."""
+    moving: int | UnsetType = UNSET
+    """1 while the guest migrates, until its new node has reported it."""
     recovered_from: str | UnsetType = UNSET
     ha_paused: int | UnsetType = UNSET
     """1 while HA has paused the guest, because its node has no majority."""
@@ -82,6 +86,7 @@ class GuestRow(msgspec.Struct, frozen=True, kw_only=True, gc=False, rename=_OWN_
 _OwnNodeFields = TypedDict(
     "_OwnNodeFields",
     {
+        "kvorum-state": NotRequired[NodeState],
         "kvorum-maintenance": NotRequired[bool],
         "kvorum-away": NotRequired[Literal["reboot", "off", "sleep"]],
         "kvorum-until": NotRequired[int],
@@ -92,8 +97,9 @@ _OwnNodeFields = TypedDict(
 class NodeRow(_OwnNodeFields):
     """A node's row. ``cpu`` is a share of ``maxcpu``, from 0 to 1. Sizes are in bytes.
 
-    In ``/cluster/resources``, a node in HA's maintenance has ``kvorum-maintenance``. A node that is off
-    as planned, or about to be, has ``kvorum-away``, and its time of return in ``kvorum-until``.
+    In ``/cluster/resources``, ``kvorum-state`` tells a planned change from a failure. A node in HA's
+    maintenance has ``kvorum-maintenance``. A node that is off as planned, or about to be, has
+    ``kvorum-away``, and its time of return in ``kvorum-until``.
     """
 
     id: str
@@ -171,7 +177,10 @@ def node_rows(snapshot: Snapshot) -> list[NodeRow]:
 
 def bare_node_row(row: NodeRow) -> NodeRow:
     """Returns the part of a node's row that all users may see: its name and status."""
-    return NodeRow(id=row["id"], type="node", node=row["node"], level=row["level"], status=row["status"])
+    bare = NodeRow(id=row["id"], type="node", node=row["node"], level=row["level"], status=row["status"])
+    if "kvorum-state" in row:
+        bare["kvorum-state"] = row["kvorum-state"]
+    return bare
 
 
 def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE, check: Status | None = None) -> GuestRow:
@@ -203,6 +212,7 @@ def guest_row(record: GuestRecord, node: str, note: Note = NO_NOTE, check: Statu
         recovered_from=note.recovered_from,
         trouble=record.problem or UNSET,
         crashed=record.crashed or UNSET,
+        moving=int(record.lock == "migrate") or UNSET,
         ha_paused=int(record.ha_paused) or UNSET,
         check=check.label if check else UNSET,
         check_state=check.state if check else UNSET,
@@ -216,6 +226,7 @@ def silent_guest_row(
     note: Note = NO_NOTE,
     tags: str | UnsetType = UNSET,
     type: GuestType = GuestType.VM,
+    is_moving: bool = False,
 ) -> GuestRow:
     """Returns the row of a guest whose node has published no record for it. The status is ``unknown``.
 
@@ -224,7 +235,7 @@ def silent_guest_row(
     """
     return GuestRow(
         id=f"{type.api}/{vmid}", type=type.api, vmid=vmid, node=node, name=name, tags=tags, pool=note.pool,
-        hastate=note.hastate, recovered_from=note.recovered_from,
+        hastate=note.hastate, recovered_from=note.recovered_from, moving=int(is_moving) or UNSET,
     )  # fmt: skip
 
 

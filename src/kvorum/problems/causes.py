@@ -81,6 +81,8 @@ class Surroundings:
     """The nodes that are off as planned, or about to be."""
     awake: Set[str] = frozenset()
     """The nodes that take their copies after a planned absence."""
+    indispensable: Set[str] = frozenset()
+    """The nodes without which the others have no majority, even when the ``starting`` ones have started."""
 
 
 @dataclass(slots=True)
@@ -245,6 +247,8 @@ def _starts_awaited(finding: Entry, around: Surroundings) -> Set[str]:
         return {problem.object.id}
     if problem.code in ("link-down", "link-loss"):
         return set(nodes) if len(nodes) == 2 else {problem.object.id}
+    if problem.code == "ha-no-majority" and problem.values.get("node") in around.indispensable:
+        return set()
     if _lacks_nodes(problem):
         return around.starting
     if problem.code in _SEEN_AT_STARTUP:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from kvorum.cluster.quorum.explanation import awaits_new_vote
@@ -29,13 +29,18 @@ _OF_ONLINE_NODE = _FORECASTS | {"api-port-closed", "migration-ports-closed"}
 READ_ONLY = ProblemType(
     "read-only",
     Severity.ERROR,
-    values="node reason cause",
+    values="node reason cause awaits",
     message="Node {node} can't change the configuration or start guests: {reason}.",
     remedy="Run 'pvecm status' on {node}. It says which nodes have to come back, or what else is wrong.",
     page_remedy="The view Cluster says which nodes have to come back, or what else is wrong.",
     view=View(datacenter="cluster"),
     cases={
         "no-quorum": Case(page_remedy="Start the missing nodes, or check the network to them."),
+        "planned": Case(
+            message="Node {node} can't change the configuration or start guests until {awaits} is there.",
+            remedy="This ends by itself.",
+            page_remedy="This ends by itself.",
+        ),
     },
     manual="quorum.md",
 )
@@ -59,6 +64,7 @@ NODE_AWAY = ProblemType(
     view=View(datacenter="nodes"),
     cases={
         "reboot": Case(remedy="This ends by itself."),
+        "join": Case(remedy="This ends by itself."),
     },
     manual="sleep.md",
     note="What follows from a planned absence is only a notice.",
@@ -215,15 +221,20 @@ def reported(
     membership: Membership,
     reports: Mapping[str, bytes],
     planned: Mapping[str, Absence],
+    joining: Collection[str],
+    awaited: Sequence[str],
 ) -> Iterator[Entry]:
     """Yields the problems that the nodes have published, and an entry for each node without a report.
 
-    ``local`` is the node that answers. The last report of an offline node is ignored.
+    ``local`` is the node that answers. The last report of an offline node is ignored. ``joining`` and
+    ``awaited`` are from ``cluster/planned.py``.
     """
     if not membership.quorate:
-        yield Entry(_read_only(local, membership.reason), (local,))
+        yield Entry(_read_only(local, membership.reason, awaited), (local,))
     for node in sorted({local, *membership.nodes}):
-        if node in planned and node != local:
+        if node in joining and node != local:
+            yield Entry(_joining(node), (node,))
+        elif node in planned and node != local:
             yield Entry(_away(node, planned[node]), (node,))
         elif node != local and not membership.is_online(node):
             yield Entry(NODE_OFFLINE.at(Object.node(node), node=node), (node,))
@@ -245,12 +256,20 @@ def _is_overtaken(problem: Problem, membership: Membership) -> bool:
     )
 
 
-def _read_only(node: str, reason: str) -> Problem:
+def _read_only(node: str, reason: str, awaited: Sequence[str]) -> Problem:
     reason = reason.rstrip(".") or "no quorum"
+    if awaited:
+        return READ_ONLY.at(
+            Object.node(node), Severity.NOTICE, node=node, reason=reason, cause="planned", awaits=awaited[0]
+        )
     cause = "no-quorum" if re.match(r"no quorum($|: \d+ of)", reason) else None
     if awaits_new_vote(reason):
         cause = "new-vote"
-    return READ_ONLY.at(Object.node(node), node=node, reason=reason, cause=cause)
+    return READ_ONLY.at(Object.node(node), node=node, reason=reason, cause=cause, awaits=None)
+
+
+def _joining(node: str) -> Problem:
+    return NODE_AWAY.at(Object.node(node), node=node, state="is joining the cluster", cause="join", time=None)
 
 
 def _away(node: str, absence: Absence) -> Problem:

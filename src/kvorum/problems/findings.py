@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from functools import cache
 
+from kvorum.cluster import planned
 from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
@@ -76,9 +77,11 @@ def surroundings(store: Store) -> Surroundings:
     for job in jobs(store).values():
         if not (job.disabled or job.removing):
             targets.setdefault(job.vmid, []).extend((job.target, job.source))
-    away = absences.planned(store).keys() - {store.node}
+    away = (absences.planned(store).keys() | planned.joining(store)) - {store.node}
     awake = {node for node, each in absences.read_all(store).items() if each.back}
-    return Surroundings(absences.lost(store), targets, outages.starting(store) - away, away, awake)
+    starting = planned.starting(store) - away
+    indispensable = planned.indispensable(store, starting) if starting else set()
+    return Surroundings(absences.lost(store) - away, targets, starting, away, awake, indispensable)
 
 
 def has_ha(store: Store) -> bool:
@@ -91,9 +94,9 @@ def _of_ha(store: Store, online: set[str]) -> Iterator[Entry]:
         return
     if (record := store.read(status_file.FILE)) is not None and parsed_status(record.text).disarm:
         yield cluster.ha_disarmed()
-    has_manager, starting = bool(store.published(CRM)), outages.starting(store)
+    has_manager, starting = bool(store.published(CRM)), planned.starting(store)
     without = online - store.published(LRM).keys() if has_manager else online
-    without -= absences.planned(store).keys()
+    without -= absences.planned(store).keys() | planned.joining(store)
     without = {node for node in without if not store.published(closing.NODE_KEY).get(node)}
     for nodes in (without - starting, without & starting):
         yield from cluster.ha_off(nodes, has_manager=has_manager)
@@ -104,7 +107,14 @@ def _findings(store: Store, reports: Mapping[str, bytes]) -> Iterator[Entry]:
     online = {store.node, *membership.online}
     measured = watch.decode({n: data for n, data in store.published(watch.KEY).items() if n in online})
     measured |= {node: watch.Report() for node in sorted(online - measured.keys())}
-    yield from cluster.reported(store.node, membership, reports, absences.planned(store))
+    yield from cluster.reported(
+        store.node,
+        membership,
+        reports,
+        absences.planned(store),
+        planned.joining(store),
+        planned.awaited(store),
+    )
     yield from map(cluster.unstable, outages.unstable(store))
     yield from _of_ha(store, online)
     yield from cluster.versions_differ(versions)

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 
 from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Object, ObjectType, Problem, ProblemType, Severity, Trait
@@ -139,10 +139,17 @@ def _replacements(hidden: list[Entry], is_allowed: Rights, placement: Placement)
     in_doubt = unreachable | {f.problem.object.id for f in hidden if f.problem.code in _INCOMPLETE}
     if not in_doubt:
         return
+    failed = {
+        f.problem.object.id
+        for f in hidden
+        if f.problem.code in _UNREACHABLE and f.problem.severity is not Severity.NOTICE
+    }
     for vmid, node in placement.owners().items():
         if node in in_doubt and may_see(is_allowed, Object.guest(vmid)):
             describe = _guest_unreachable if node in unreachable else _guest_unchecked
-            yield Entry(describe(placement.type_of(vmid), vmid, node), (node,))
+            problem = describe(placement.type_of(vmid), vmid, node)
+            # A planned absence is no error for the guest's user either.
+            yield Entry(problem if node in failed else replace(problem, severity=Severity.NOTICE), (node,))
     for entry in placement.storages():
         nodes = tuple(node for node in in_doubt if entry.available_on(node))
         if nodes and may_see(is_allowed, Object.storage(entry.id)):

@@ -10,6 +10,7 @@ from functools import partial
 
 from kvorum.cluster.keys import page_certificate
 from kvorum.cluster.keys.page_certificate import FORMER
+from kvorum.cluster.qdevice import vote
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.size import size_problems
 from kvorum.core.background import cancelled_on_exit
@@ -65,7 +66,8 @@ def add_checks(
         checks.add("clock", partial(clock.check, store.node), every_s=30)
         find = partial(file_systems.check, store.node, file_systems.folders(Paths.system()))
         checks.add("file-systems", find, every_s=file_systems.EVERY_S)
-        checks.add("qdevice", qdevice.DeviceCheck(store, device).find, every_s=30)
+        voting = [store.on_published(vote.KEY), store.on_files("corosync.conf")]
+        checks.add("qdevice", qdevice.DeviceCheck(store, device).find, on=voting, every_s=30)
         former = partial(page_certificate.find_problems, store)
         checks.add(
             "former-certificate", former, on=[store.on_files(f"nodes/{store.node}/{FORMER}.pem"), members]

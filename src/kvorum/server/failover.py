@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
+from kvorum.cluster.qdevice import vote
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.loading import load
 from kvorum.core.problems import Problem
@@ -240,7 +241,10 @@ def ha(base: Base) -> Part:
     gaps = GapWatch(store, prospects, base.warn)
     services.observers.append(gaps)
     services.checks.add(
-        "ha-guests", partial(ha_problems.guest_problems, store, Gaps(store, prospects)), every_s=TICK_S
+        "ha-guests",
+        partial(ha_problems.guest_problems, store, Gaps(store, prospects)),
+        on=[store.on_published(vote.KEY), store.on_files("corosync.conf")],
+        every_s=TICK_S,
     )
     services.checks.add(
         "ha-replica-age",

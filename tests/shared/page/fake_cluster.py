@@ -80,6 +80,8 @@ def resource_rows(world: World) -> list[Json]:
             row |= {"uptime": 400_000 * number}
         else:
             row |= {"status": "offline"}
+        is_resting = name in world.online and name in world.ha.in_maintenance
+        row["kvorum-state"] = "maintenance" if is_resting else row["status"]
         rows.append(row)
     return rows
 
@@ -117,7 +119,12 @@ async def links(request: web.Request) -> web.Response:
         }
         for a, b in pairs
     ]
-    return data({"links": rows, "clocks": clocks, "warnings": [], "silent": []})
+    warnings = [
+        {"kind": "link-down", "nodes": sorted([row["node"], row["to"]]), "link": row["link"], "sentence": ""}
+        for row in rows
+        if not row["connected"]
+    ]
+    return data({"links": rows, "clocks": clocks, "warnings": warnings, "silent": []})
 
 
 async def quorum(request: web.Request) -> web.Response:

@@ -10,6 +10,7 @@ import conformance
 import fake_rights
 from aiohttp import web
 from fake_cluster import resource_rows
+from fake_problems import problem_rows
 from fake_world import WORLD, Json, World, refuse
 
 from kvorum.interface import plain
@@ -47,6 +48,7 @@ def current_state(world: World) -> State:
     }
     for path, entries in files.items():
         state["store", path] = {"path": path, "version": 1, "told": repr(entries)}
+    state["problems", ""] = {"told": repr(problem_rows(world))}
     membership = {
         "name": "home" if world.clustered else None,
         "told": bool(world.device),

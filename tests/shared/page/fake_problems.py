@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from aiohttp import web
-from fake_world import WORLD, Json, data
+from fake_world import WORLD, Json, World, data
 
 
 def problem(code: str, object: str, message: str, severity: str = "error", **values: str | int) -> Json:
@@ -14,14 +14,17 @@ def problem(code: str, object: str, message: str, severity: str = "error", **val
 
 
 async def problems(request: web.Request) -> web.Response:
-    world = request.app[WORLD]
+    return data(problem_rows(request.app[WORLD]))
+
+
+def problem_rows(world: World) -> list[Json]:
     offline = [node for node in world.votes if node not in world.online]
     rows = [
         problem("node-offline", f"node/{node}", f"Node {node} is offline.", node=node) for node in offline
     ]
     if world.ha.resources and (nodes := ", ".join(sorted(world.online - world.ha.agents))):
         rows.append(problem("ha-off", "cluster", f"HA does not run on {nodes}.", "warning", nodes=nodes))
-    return data(rows + world.problems)
+    return rows + world.problems
 
 
 async def log(request: web.Request) -> web.Response:

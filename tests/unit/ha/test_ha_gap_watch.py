@@ -11,6 +11,7 @@ import pytest
 from driven_clock import elapse
 from memory_store import MemoryStore
 
+from kvorum.cluster.qdevice import vote
 from kvorum.core import clock
 from kvorum.core.reconciler import running
 from kvorum.corosync import ConfiguredNode
@@ -20,7 +21,7 @@ from kvorum.ha import closing
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.model import Mode
 from kvorum.ha.outlook.gap_watch import GapWatch
-from kvorum.ha.outlook.prospects import DEVICE_KEY, Prospects
+from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gap, Gaps, Kind
 from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, encode
 from kvorum.replication.records.freshness import Freshness
@@ -79,9 +80,9 @@ async def test_a_qdevice_that_is_off_or_removed_is_a_gap() -> None:
     gaps = Gaps(cluster, Prospects(cluster))
     assert not gaps.find()
     warnings = cluster.observe("/")
-    cluster.values[DEVICE_KEY] = {"n1": b"0"}
+    cluster.values[vote.KEY] = {"n1": b"0"}
     assert gaps.find()[-1].sentence.startswith(RESET)
-    del cluster.values[DEVICE_KEY]
+    del cluster.values[vote.KEY]
     await cluster.vote(2)
     assert warnings()[-1].startswith(RESET)
 

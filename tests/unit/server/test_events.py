@@ -268,7 +268,8 @@ async def test_all_users_see_a_new_node_and_only_auditors_see_its_figures(
         await restricted.until("hello")
         await cluster.n1.store.publish(KEY, encode(record))
         assert (await first_rows(all, True))["cpu"] == 0.25
-        assert (await first_rows(restricted, False)).keys() == {"id", "type", "node", "level", "status"}
+        bare = {"id", "type", "node", "level", "status", "kvorum-state"}
+        assert (await first_rows(restricted, False)).keys() == bare
         await cluster.n1.store.publish(KEY, encode(record))
 
 
@@ -379,3 +380,55 @@ async def test_a_failed_task_of_another_node_has_the_code_of_its_error(cluster: 
     async with listening(cluster, f"?task={upid}") as stream:
         end = await stream.until("end")
     assert (end["exitstatus"], end["cause"]) == ("busy", {"code": "guest-busy", "values": {"vmid": 100}})
+
+
+async def tenant(cluster: "Cluster", root: dict[str, str]) -> dict[str, str]:
+    """Creates a user who may audit VM 100, and returns the headers of that user's login."""
+    api, login = f"{cluster.n1.url}/api2/json/access", {"username": "joe@pve", "password": "correct horse"}
+    await cluster.n1.store.write("nodes/n1/qemu-server/100.conf", b"name: a\n")
+    user = {"userid": "joe@pve", "password": login["password"]}
+    grant = {"path": "/vms/100", "users": "joe@pve", "roles": "PVEAuditor"}
+    for verb, path, data in (("POST", "users", user), ("PUT", "acl", grant)):
+        async with cluster.client.request(verb, f"{api}/{path}", headers=root, data=data) as answer:
+            assert answer.status == 200
+    async with cluster.client.post(f"{api}/ticket", data=login) as answer:
+        return {"Cookie": f"PVEAuthCookie={(await answer.json())['data']['ticket']}"}
+
+
+async def test_a_user_who_loses_a_right_is_told_to_read_all_data_again(cluster: "Cluster") -> None:
+    root = await cluster.login()
+    joe, url = await tenant(cluster, root), f"{cluster.n1.url}/api2/json/access/acl"
+    async with listening(cluster, headers=joe) as stream, listening(cluster) as unconcerned:
+        await stream.until("hello")
+        await unconcerned.until("hello")
+        grant = {"path": "/vms/100", "users": "joe@pve", "roles": "PVEAuditor", "delete": "1"}
+        async with cluster.client.put(url, headers=root, data=grant) as answer:
+            assert answer.status == 200
+        assert "permissions have changed" in (await stream.until("reset"))["message"]
+        await cluster.n1.store.write("last.cfg", b"")
+        while (event := await unconcerned.next())[1].get("path") != "last.cfg":
+            assert event[0] != "reset"
+
+
+async def test_a_user_hears_of_the_files_that_concern_that_users_guests(cluster: "Cluster") -> None:
+    async with listening(cluster, headers=await tenant(cluster, await cluster.login())) as stream:
+        await stream.until("hello")
+        for path in ("firewall/200.fw", "datacenter.cfg", "firewall/100.fw", "replication.cfg"):
+            await cluster.n1.store.write(path, b"")
+        paths = [(await stream.until("store"))["path"] for _ in range(2)]
+        assert paths == ["firewall/100.fw", "replication.cfg"]
+
+
+async def test_a_change_of_the_problems_or_of_the_qdevices_vote_is_sent(cluster: "Cluster") -> None:
+    from kvorum.cluster.qdevice import vote
+    from kvorum.core.problems import Object
+    from kvorum.problems import report
+    from kvorum.problems.runner import STORE_DOWN
+
+    async with listening(cluster) as stream:
+        await stream.until("hello")
+        await cluster.n1.store.publish(vote.KEY, b"0")
+        await stream.until("votes")
+        problem = STORE_DOWN.at(Object.node("n1"), node="n1")
+        await cluster.n1.store.publish(report.KEY, report.encode("n1", [problem]))
+        await stream.until("problems")

@@ -4,6 +4,7 @@ import type { Row } from "./answers";
 import type { Parameters } from "./client";
 import { callAndRefresh, useLive } from "./live";
 import { userPath } from "./paths";
+import { on } from "./topics";
 
 export const ROOT = "root@pam";
 
@@ -17,14 +18,17 @@ export type Role = Row<"/access/roles">;
 
 export type Grant = Row<"/access/acl">;
 
-export const useUsers = () => useLive(["access", "users"], "/access/users?full=1");
-export const useGroups = () => useLive(["access", "groups"], "/access/groups");
-export const useRoles = () => useLive(["access", "roles"], "/access/roles");
-export const useGrants = () => useLive(["access", "acl"], "/access/acl");
+export const useUsers = () =>
+  useLive(["access", "users"], "/access/users?full=1", [on.file("user.cfg"), on.time]);
+export const useGroups = () => useLive(["access", "groups"], "/access/groups", [on.file("user.cfg")]);
+export const useRoles = () => useLive(["access", "roles"], "/access/roles", [on.file("user.cfg")]);
+export const useGrants = () => useLive(["access", "acl"], "/access/acl", [on.file("user.cfg")]);
 
 /** Returns the privileges that a user or token has in effect. */
 export const useGrantedTo = (id: string) =>
-  useLive(["access", "granted", id], `/access/permissions?userid=${encodeURIComponent(id)}`);
+  useLive(["access", "granted", id], `/access/permissions?userid=${encodeURIComponent(id)}`, [
+    on.file("user.cfg"),
+  ]);
 
 type Area = "users" | "groups" | "roles";
 const pathOf = (area: Area, id: string) => `/access/${area}/${encodeURIComponent(id)}` as const;

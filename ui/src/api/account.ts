@@ -2,15 +2,18 @@
 
 import type { Answer, Known } from "./answers";
 import { call, type Verb } from "./client";
-import { outdate, useLive } from "./live";
+import { useLive } from "./live";
 import { userPath } from "./paths";
+import { outdate } from "./query";
 import { createKey, type NewKeyOptions } from "./securityKeys";
+import { on } from "./topics";
 
 const QUERY_KEY = "account";
 
-export const useFactors = (user: string) => useLive([QUERY_KEY, "tfa", user], userPath("tfa", user));
+export const useFactors = (user: string) =>
+  useLive([QUERY_KEY, "tfa", user], userPath("tfa", user), [on.time]);
 export const useTokens = (user: string) =>
-  useLive([QUERY_KEY, "token", user], `${userPath("users", user)}/token`);
+  useLive([QUERY_KEY, "token", user], `${userPath("users", user)}/token`, [on.file("user.cfg")]);
 
 /** Returns whether the user must confirm a change with their password. Everyone except root@pam must. */
 export const mustConfirm = (user: string): boolean => user !== "root@pam";

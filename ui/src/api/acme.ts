@@ -4,6 +4,7 @@ import type { Answer, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, startTask, useLive } from "./live";
 import { nodePath } from "./paths";
+import { on } from "./topics";
 
 const ACCOUNTS = "/cluster/acme/account";
 const PLUGINS = "/cluster/acme/plugins";
@@ -18,7 +19,12 @@ export type Challenge = Row<"/cluster/acme/challenge-schema">;
 
 /** Returns a node's domains and the state of its renewal, or null if its release has no ACME. */
 export const useAcmeStatus = (node: string) =>
-  useLive(["certificate", node, "acme"], `/kvorum${nodePath(node)}/acme`, { missing: null });
+  useLive(
+    ["certificate", node, "acme"],
+    `/kvorum${nodePath(node)}/acme`,
+    [on.file(`nodes/${node}/`), on.taskEnd],
+    { missing: null },
+  );
 
 const certificatePath = (node: string) => `${nodePath(node)}/certificates/acme/certificate` as const;
 
@@ -30,7 +36,7 @@ export const revokeCertificate = (node: string) => startTask("DELETE", certifica
 
 const accountPath = (name: string) => `${ACCOUNTS}/${encodeURIComponent(name)}` as const;
 
-export const useAccounts = () => useLive(["certificate", "/accounts"], ACCOUNTS);
+export const useAccounts = () => useLive(["certificate", "/accounts"], ACCOUNTS, [on.taskEnd, on.time]);
 export const readAccount = (name: string): Promise<AccountDetails> => call("GET", accountPath(name));
 export const readDirectories = (): Promise<Directory[]> => call("GET", "/cluster/acme/directories");
 /** Makes the node contact the CA. Call it only when the user has chosen that CA. */
@@ -45,7 +51,10 @@ export const deactivateAccount = (name: string, values: Parameters) =>
 const pluginPath = (id: string) => `${PLUGINS}/${encodeURIComponent(id)}` as const;
 
 export const usePlugins = () =>
-  useLive(["certificate", "/plugins"], PLUGINS, { missing: NO_PLUGINS, parameters: { type: "dns" } });
+  useLive(["certificate", "/plugins"], PLUGINS, [on.time], {
+    missing: NO_PLUGINS,
+    parameters: { type: "dns" },
+  });
 export const readChallenges = (): Promise<Challenge[]> => call("GET", "/cluster/acme/challenge-schema");
 export const addPlugin = (values: Parameters) => callAndRefresh("POST", PLUGINS, { ...values, type: "dns" });
 export const changePlugin = (id: string, values: Parameters) => callAndRefresh("PUT", pluginPath(id), values);

@@ -1,9 +1,10 @@
 /** Asks for a guest's IP addresses: a VM's agent, or a container's node. */
 
-import { useQuery } from "@tanstack/react-query";
 import { call } from "./client";
 import { containerPath, vmPath, type GuestPlace } from "./paths";
+import { useQuery } from "./query";
 import type { May } from "./rights";
+import { on } from "./topics";
 import type { GuestConfig } from "./types";
 
 /** Addresses have no events, and a guest that boots gets them late. */
@@ -36,6 +37,7 @@ export async function askAddresses({ type, node, vmid }: GuestPlace): Promise<st
 export const useAddresses = (guest: GuestPlace, enabled: boolean) =>
   useQuery({
     queryKey: ["addresses", guest.vmid, guest.node],
+    changedBy: [on.guestState(guest.vmid), on.time],
     queryFn: () => askAddresses(guest),
     enabled,
     refetchInterval: ({ state }) => (state.data?.length === 0 ? BOOTING_POLL_MS : ADDRESS_POLL_MS),

@@ -1,11 +1,12 @@
 /** The requests for a guest's backups. */
 
-import { useQuery } from "@tanstack/react-query";
 import { runOn } from "./backupJobs";
 import { call, type Parameters } from "./client";
 import type { StorageRow, VolumeRow } from "./guest";
 import { callAndRefresh, refreshAll } from "./live";
 import { nodePath } from "./paths";
+import { useQuery } from "./query";
+import { on } from "./topics";
 
 const POLL_MS = 60_000;
 
@@ -40,6 +41,7 @@ export const takesBackups = (storages: readonly StorageRow[]): readonly string[]
 export const useBackups = (locations: readonly BackupLocation[]) =>
   useQuery({
     queryKey: ["backups", locations],
+    changedBy: [on.taskEnd, on.storages, on.time],
     queryFn: async (): Promise<Backups> => {
       const answers = await Promise.allSettled(locations.map((location) => listBackups(location)));
       const rows = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));
@@ -64,6 +66,7 @@ async function listBackups({ node, storage }: BackupLocation): Promise<BackupRow
 export function useBackupDefaults(node: string | undefined, storage: string) {
   const { data } = useQuery({
     queryKey: ["backupDefaults", node, storage],
+    changedBy: [on.file("storage.cfg")],
     queryFn: () => call("GET", `${nodePath(node ?? "")}/vzdump/defaults`, { storage }),
     enabled: node !== undefined && storage !== "",
   });

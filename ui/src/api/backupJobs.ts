@@ -4,6 +4,7 @@ import type { Having, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, refreshAll, startTask, useLive } from "./live";
 import { nodePath } from "./paths";
+import { on } from "./topics";
 
 const PATH = "/cluster/backup";
 
@@ -12,12 +13,20 @@ export type BackupJob = Having<Row<"/cluster/backup">, "id" | "enabled">;
 /** A VM that no job backs up. */
 export type Uncovered = Row<"/cluster/backup-info/not-backed-up">;
 
-export const useJobs = () => useLive(["backup jobs"], PATH);
+export const useJobs = () => useLive(["backup jobs"], PATH, [on.file("jobs.cfg"), on.file("job-runs.json")]);
 /** Like `useJobs`, for views that users without the right to see jobs open too. */
 export const useJobsIf = (isAllowed: boolean) =>
-  useLive(["backup jobs"], PATH, { missing: [], enabled: isAllowed });
+  useLive(["backup jobs"], PATH, [on.file("jobs.cfg"), on.file("job-runs.json")], {
+    missing: [],
+    enabled: isAllowed,
+  });
 export const useUncovered = () =>
-  useLive(["backup jobs", "uncovered"], "/cluster/backup-info/not-backed-up", { missing: [] });
+  useLive(
+    ["backup jobs", "uncovered"],
+    "/cluster/backup-info/not-backed-up",
+    [on.file("jobs.cfg"), on.file("user.cfg"), on.anyGuestFile],
+    { missing: [] },
+  );
 
 export const jobPath = (id: string) => `${PATH}/${encodeURIComponent(id)}` as const;
 

@@ -1,5 +1,5 @@
 import { describe, expect, test } from "vitest";
-import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
+import { applyMembership, applyResources, applyTasks, readChange, type Change } from "./changes";
 import type { ClusterStatusRow, Resource, TaskRow } from "./types";
 
 const vm = (vmid: number, overrides: Partial<Resource> = {}): Resource => ({
@@ -68,122 +68,9 @@ test("a membership event updates the quorum and which nodes are online", () => {
   expect(updated).toMatchObject([{ quorate: 0 }, { online: 1 }, { online: 0 }]);
 });
 
-const CLUSTER = [
-  ["status"],
-  ["quorum"],
-  ["votes"],
-  ["migrate"],
-  ["join"],
-  ["device"],
-  ["forecast"],
-  ["problems"],
-  ["ha"],
-  ["verdicts"],
-  ["networks"],
-];
-
-describe("the data that a change makes stale", () => {
-  test.each<[string, Change, unknown]>([
-    ["load alone: nothing", resource(vm(100, { cpu: 0.5, mem: 9 })), []],
-    [
-      "a new state",
-      resource(vm(100, { status: "running" })),
-      [
-        ["guest", 100],
-        ["migrate", 100],
-      ],
-    ],
-    [
-      "a new node",
-      resource(vm(100, { node: "n2" })),
-      [
-        ["guest", 100],
-        ["migrate", 100],
-      ],
-    ],
-    [
-      "a guest's file",
-      { name: "store", data: { path: "nodes/n2/qemu-server/100.conf" } },
-      [
-        ["config", 100],
-        ["pending", 100],
-        ["snapshots", 100],
-        ["timeline", 100],
-        ["guest", 100],
-        ["migrate", 100],
-        ["cloudinit", 100],
-        ["networks"],
-      ],
-    ],
-    ["a new gateway", { name: "store", data: { path: "sdn/gateways.json" } }, [["networks"]]],
-    ["a new network", { name: "store", data: { path: "sdn/.running-config" } }, [["networks"], ["bridges"]]],
-    [
-      "a new state under HA",
-      resource(vm(100, { hastate: "started" })),
-      [
-        ["guest", 100],
-        ["migrate", 100],
-      ],
-    ],
-    ["a file of HA", { name: "store", data: { path: "ha/manager_status" } }, [["ha"]]],
-    ["the cluster's file", { name: "store", data: { path: "corosync.conf" } }, CLUSTER],
-    [
-      "a page's certificate",
-      { name: "store", data: { path: "nodes/n2/former-ssl.pem" } },
-      [["certificate", "n2"], ["join"]],
-    ],
-    [
-      "the storages' file",
-      { name: "store", data: { path: "storage.cfg" } },
-      [["storage entries"], ["storages"]],
-    ],
-    [
-      "the jobs' file",
-      { name: "store", data: { path: "jobs.cfg" } },
-      [["backup jobs"], ["snapshot jobs"], ["realm-sync"]],
-    ],
-    ["the replication jobs' file", { name: "store", data: { path: "replication.cfg" } }, [["replication"]]],
-    ["the notifications' file", { name: "store", data: { path: "notifications.cfg" } }, [["notifications"]]],
-    [
-      "the users' file",
-      { name: "store", data: { path: "user.cfg" } },
-      [["account"], ["rights"], ["pools"], ["access"]],
-    ],
-    ["any other file: nothing", { name: "store", data: { path: "vzdump.cron" } }, []],
-    ["the membership", { name: "cluster", data: { quorate: 1, online: [], offline: [] } }, CLUSTER],
-  ])("%s", (_, change, stale) => {
-    expect(staleKeys(rows, [change])).toEqual(stale);
-  });
-  test("includes a guest's status even if the list of resources had the change before the event", () => {
-    const stopped = resource(vm(100));
-    expect(staleKeys(rows, [stopped], () => "stopped")).toEqual([]);
-    expect(staleKeys(rows, [stopped], () => "running")).toEqual([
-      ["guest", 100],
-      ["migrate", 100],
-    ]);
-  });
-  test("is listed once, even if several changes make it stale", () => {
-    const change: Change = { name: "store", data: { path: "corosync.conf" } };
-    expect(staleKeys(rows, [change, change])).toHaveLength(CLUSTER.length);
-  });
-});
-
 test("an unknown or invalid event is ignored", () => {
   expect(readChange("resource", '{"id":"node/a","gone":1}')).toEqual(removal("node/a"));
   expect(readChange("hello", "{}")).toBeUndefined();
   expect(readChange("task", "{")).toBeUndefined();
   expect(readChange("task", "null")).toBeUndefined();
-});
-
-test("the end of a task makes the lists stale that the task may have changed", () => {
-  const ended: TaskRow = {
-    upid: "a",
-    node: "n1",
-    type: "vzdump",
-    user: "root@pam",
-    starttime: 1,
-    endtime: 2,
-    status: "OK",
-  };
-  expect(staleKeys([], [{ name: "task", data: ended }])).toContainEqual(["backups"]);
 });

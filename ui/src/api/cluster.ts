@@ -1,26 +1,28 @@
 /** The requests for the cluster itself: create, join, votes, QDevice, leave. */
 
-import { useQuery } from "@tanstack/react-query";
 import { withoutDefaults } from "../shell/values";
 import { call, type Parameters } from "./client";
-import { callAndRefresh, useLive, type Live } from "./live";
+import { callAndRefresh, useLive } from "./live";
 import { nodePath } from "./paths";
+import { useQuery, type Live } from "./query";
+import { on, ONE_LOOK, QUORUM } from "./topics";
 import type { DeviceStatus, NewJoinToken, VotesForecast } from "./types";
 
 const TOKENS_PATH = "/kvorum/cluster/tokens";
 const DEVICE_PATH = "/kvorum/cluster/qdevice";
 
-export const useNetwork = (node: string) => useLive(["network", node], `${nodePath(node)}/network`);
-export const useJoinAnswer = () => useLive(["join"], "/cluster/config/join");
-export const useJoinTokens = () => useLive(["tokens"], TOKENS_PATH);
+export const useNetwork = (node: string) =>
+  useLive(["network", node], `${nodePath(node)}/network`, [on.taskEnd]);
+export const useJoinAnswer = () => useLive(["join"], "/cluster/config/join", [...QUORUM, on.file("nodes/")]);
+export const useJoinTokens = () => useLive(["tokens"], TOKENS_PATH, [on.members, on.time]);
 /**
  * Returns the QDevice's status.
- * It is polled, because no event reports that its daemon has started or has lost QNetd.
+ * It is also polled, because no event reports that its daemon has started.
  */
 export const useDevice = () =>
-  useLive(["device"], "/cluster/config/qdevice", { missing: NO_DEVICE, polled: true });
+  useLive(["device"], "/cluster/config/qdevice", [...QUORUM, on.time], { missing: NO_DEVICE });
 export const usePageCertificate = (node: string) =>
-  useLive(["certificate", node], certificatePath(node), { missing: null });
+  useLive(["certificate", node], certificatePath(node), [on.file(`nodes/${node}/`)], { missing: null });
 
 /**
  * Returns what the quorum would be if `node` had this number of votes.
@@ -29,6 +31,7 @@ export const usePageCertificate = (node: string) =>
 export function useForecast(node: string, votes: number | undefined): Live<VotesForecast> {
   return useQuery({
     queryKey: ["forecast", node, votes],
+    changedBy: QUORUM,
     queryFn: () => call("GET", "/kvorum/cluster/votes", { node, votes }),
     enabled: votes !== undefined,
   });
@@ -72,6 +75,7 @@ export const setVotes = (node: string, votes: number): Promise<string> =>
 export const useAdoptionPlan = () =>
   useQuery({
     queryKey: ["adoption-plan"],
+    changedBy: ONE_LOOK,
     queryFn: () => call("GET", "/kvorum/cluster/adoption-plan"),
     gcTime: 0,
   });

@@ -1,12 +1,13 @@
 /** The requests for container templates and OCI images, for a container's devices, and for its log. */
 
-import { useQuery, useQueryClient } from "@tanstack/react-query";
 import { loadSentences } from "../errors/sentences";
 import { currentLanguage } from "../i18n/current";
 import type { Answer, Row } from "./answers";
 import { ApiError, call, type Parameters } from "./client";
 import { startTask, useLive } from "./live";
 import { nodePath, storagePath, taskPath } from "./paths";
+import { liveData, useQuery } from "./query";
+import { NOTHING, on, ONE_LOOK } from "./topics";
 
 export type CatalogueRow = Row<"/nodes/{}/aplinfo">;
 export type ImageFacts = Answer<"/kvorum/nodes/{}/applications/image">;
@@ -19,6 +20,7 @@ const LOG_CHARACTERS = 512 * 1024;
 export const useCatalogue = (node: string, enabled = true) =>
   useQuery({
     queryKey: ["catalogue", node],
+    changedBy: ONE_LOOK,
     queryFn: () => call("GET", `${nodePath(node)}/aplinfo`),
     enabled,
   });
@@ -70,6 +72,7 @@ export const launchApplication = (node: string, parameters: Parameters): Promise
 export const useRunningImage = ({ node, vmid }: { node: string; vmid: number }, pid: number | undefined) =>
   useQuery({
     queryKey: ["running image", node, vmid, pid],
+    changedBy: NOTHING,
     queryFn: () => call("GET", `/kvorum${nodePath(node)}/lxc/${vmid}/image`),
     enabled: pid !== undefined,
     staleTime: Infinity,
@@ -79,6 +82,7 @@ export const useRunningImage = ({ node, vmid }: { node: string; vmid: number }, 
 export const useLastOutput = ({ node, vmid }: { node: string; vmid: number }, time: number) =>
   useQuery({
     queryKey: ["last output", node, vmid, time],
+    changedBy: NOTHING,
     queryFn: () => call("GET", `/kvorum${nodePath(node)}/lxc/${vmid}/log`, { lines: 20 }),
     gcTime: 0,
   });
@@ -94,7 +98,9 @@ export const revertImage = (node: string, vmid: number, volume: string): Promise
 
 /** Returns the paths of the node's devices that containers commonly get. */
 export const useContainerDevices = (node: string) =>
-  useLive(["container devices", node], `/kvorum${nodePath(node)}/container-devices`, { missing: [] });
+  useLive(["container devices", node], `/kvorum${nodePath(node)}/container-devices`, ONE_LOOK, {
+    missing: [],
+  });
 
 /** Waits for the end of a task, and throws its error. Returns false at once if `isWanted` says so. */
 export async function succeeds(
@@ -119,12 +125,12 @@ export async function succeeds(
 
 /** Returns the end of a container's output. Each request gets only what is new. */
 export function useConsoleLog({ node, vmid }: { node: string; vmid: number }) {
-  const client = useQueryClient();
   const queryKey = ["console log", node, vmid];
   return useQuery({
     queryKey,
+    changedBy: [on.time],
     queryFn: async () => {
-      const known = client.getQueryData<{ text: string; cursor: string }>(queryKey);
+      const known = liveData.getQueryData<{ text: string; cursor: string }>(queryKey);
       const next = await call(
         "GET",
         `/kvorum${nodePath(node)}/lxc/${vmid}/log`,

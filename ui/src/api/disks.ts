@@ -1,10 +1,11 @@
 /** The requests that list a node's disks, read their health, and change them. */
 
-import { useQuery } from "@tanstack/react-query";
 import type { Answer, Row } from "./answers";
 import { call, type Parameters } from "./client";
-import { startTask, type Live } from "./live";
+import { startTask } from "./live";
 import { nodePath } from "./paths";
+import { useQuery, type Live } from "./query";
+import { on, ONE_LOOK } from "./topics";
 
 export type Disk = Row<"/nodes/{}/disks/list">;
 export type Layout = "directory" | "lvmthin" | "lvm" | "zfs";
@@ -13,6 +14,7 @@ export type Layout = "directory" | "lvmthin" | "lvm" | "zfs";
 export const useDisks = (node: string): Live<Disk[]> =>
   useQuery({
     queryKey: ["disks", node],
+    changedBy: [on.time],
     queryFn: () => call("GET", `${nodePath(node)}/disks/list`, { "include-partitions": 1 }),
     refetchInterval: 5_000,
   });
@@ -20,6 +22,7 @@ export const useDisks = (node: string): Live<Disk[]> =>
 export const useSmart = (node: string, disk: string): Live<Answer<"/nodes/{}/disks/smart">> =>
   useQuery({
     queryKey: ["smart", node, disk],
+    changedBy: ONE_LOOK,
     queryFn: () => call("GET", `${nodePath(node)}/disks/smart`, { disk }),
   });
 

@@ -1,9 +1,10 @@
 /** Reads single files from a guest's earlier state. */
 
-import { useQuery } from "@tanstack/react-query";
 import type { Row } from "./answers";
 import { ApiError, call } from "./client";
 import { nodePath } from "./paths";
+import { useQuery } from "./query";
+import { NOTHING } from "./topics";
 
 export type FileRow = Row<"/kvorum/nodes/{}/file-restore/list">;
 export type Source = { volume: string } | { vmid: string; snapshot: string } | { vmid: string; copy: string };
@@ -15,6 +16,7 @@ export const codeOf = (error: unknown): string | undefined =>
 export const useFolder = (node: string, source: Source, filepath: string) =>
   useQuery({
     queryKey: ["files", node, source, filepath],
+    changedBy: NOTHING,
     queryFn: () => call("GET", `/kvorum${nodePath(node)}/file-restore/list`, { ...source, filepath }),
     // The server answers before a slow source is open, and goes on opening it.
     retry: (_, error) => codeOf(error) === "files-opening",

@@ -1,11 +1,12 @@
 /** The requests of the firewall's tabs: its files, the rules in force on the nodes, and a change on trial. */
 
-import { useQueries, useQuery } from "@tanstack/react-query";
 import type { Answer, Merged, Row } from "./answers";
 import { ApiError, call, type Parameters } from "./client";
 import { setOptions } from "./guest";
-import { outdate, readConfig, useLive } from "./live";
+import { readConfig, useLive } from "./live";
 import { guestPath, nodePath, type GuestPlace } from "./paths";
+import { outdate, useQueries, useQuery, type Query } from "./query";
+import { NOTHING, on } from "./topics";
 
 export const CLUSTER = { level: "cluster", path: "/cluster/firewall" } as const;
 export const hostPlace = (node: string) => ({ level: "host", path: `${nodePath(node)}/firewall` }) as const;
@@ -42,6 +43,8 @@ const RETRY_MS = 300;
 const FILES = ["firewall", "file"];
 const KERNELS = ["firewall", "kernel"];
 
+const RULES = [on.file("firewall/"), on.file("nodes/")] as const;
+
 const segment = encodeURIComponent;
 const groupPath = (group: string) => `${CLUSTER.path}/groups/${segment(group)}` as const;
 const rulesPath = ({ path }: Place, group?: string) =>
@@ -49,29 +52,33 @@ const rulesPath = ({ path }: Place, group?: string) =>
 const setPath = ({ path }: NamedPlace, name: string) => `${path}/ipset/${segment(name)}` as const;
 
 export const useRules = (place: Place, group?: string) =>
-  useLive([...FILES, rulesPath(place, group)], rulesPath(place, group));
+  useLive([...FILES, rulesPath(place, group)], rulesPath(place, group), RULES);
 export const optionsQuery = ({ path }: Place) => ({
   queryKey: [...FILES, path, "options"],
+  changedBy: [...RULES, on.time] as const,
   queryFn: (): Promise<Options> => call("GET", `${path}/options`),
   refetchInterval: KERNEL_POLL_MS,
 });
 export const useOptions = (place: Place, enabled = true) => useQuery({ ...optionsQuery(place), enabled });
-export const useGroups = () => useLive([...FILES, "groups"], `${CLUSTER.path}/groups`);
-export const useAliases = ({ path }: NamedPlace) => useLive([...FILES, path, "aliases"], `${path}/aliases`);
-export const useSets = ({ path }: NamedPlace) => useLive([...FILES, path, "sets"], `${path}/ipset`);
+export const useGroups = () => useLive([...FILES, "groups"], `${CLUSTER.path}/groups`, RULES);
+export const useAliases = ({ path }: NamedPlace) =>
+  useLive([...FILES, path, "aliases"], `${path}/aliases`, RULES);
+export const useSets = ({ path }: NamedPlace) => useLive([...FILES, path, "sets"], `${path}/ipset`, RULES);
 export const useMembers = (place: NamedPlace, set: string) =>
-  useLive([...FILES, setPath(place, set)], setPath(place, set));
+  useLive([...FILES, setPath(place, set)], setPath(place, set), RULES);
 export const useReferences = ({ path }: NamedPlace) =>
-  useLive([...FILES, path, "references"], `${path}/refs`, { missing: [] });
+  useLive([...FILES, path, "references"], `${path}/refs`, RULES, { missing: [] });
 export const useMacros = () =>
   useQuery({
     queryKey: ["firewall macros"],
+    changedBy: NOTHING,
     queryFn: () => call("GET", `${CLUSTER.path}/macros`),
     staleTime: Infinity,
   });
 
-const polled = <Data>(key: unknown[], queryFn: () => Promise<Data>) => ({
+const polled = <Data>(key: unknown[], queryFn: () => Promise<Data>): Query<Data> => ({
   queryKey: [...KERNELS, ...key],
+  changedBy: [...RULES, on.time],
   queryFn,
   refetchInterval: KERNEL_POLL_MS,
 });
@@ -221,6 +228,7 @@ export async function sendChange(place: Place, send: Send, guard: "check" | "und
 export const useTrial = () =>
   useQuery({
     queryKey: ["firewall", "trial"],
+    changedBy: [on.file("firewall/trial.json"), on.time],
     queryFn: () => call("GET", TRIAL),
     refetchInterval: ({ state }) => (state.data ? TRIAL_POLL_MS : KERNEL_POLL_MS),
     gcTime: 0,

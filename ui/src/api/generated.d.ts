@@ -1317,11 +1317,13 @@ export interface Answers {
       hastate?: string;
       "kvorum-trouble"?: string;
       "kvorum-crashed"?: number;
+      "kvorum-moving"?: number;
       "kvorum-recovered-from"?: string;
       "kvorum-ha-paused"?: number;
       "kvorum-check"?: string;
       "kvorum-check-state"?: "passing" | "starting" | "failing" | "failed" | "unreachable" | "idle";
     } | {
+      "kvorum-state"?: "online" | "offline" | "unknown" | "joining" | "rebooting" | "off" | "asleep" | "returning" | "maintenance";
       "kvorum-maintenance"?: 0 | 1;
       "kvorum-away"?: "reboot" | "off" | "sleep";
       "kvorum-until"?: number;
@@ -1530,6 +1532,7 @@ export interface Answers {
   "PUT /cluster/sdn/zones/{}": { data: null };
   "GET /cluster/status": {
     data: Array<{
+      "kvorum-awaits"?: Array<string>;
       type: "cluster" | "node";
       id: string;
       name: string;
@@ -3165,6 +3168,7 @@ export interface Answers {
   };
   "GET /nodes": {
     data: Array<{
+      "kvorum-state"?: "online" | "offline" | "unknown" | "joining" | "rebooting" | "off" | "asleep" | "returning" | "maintenance";
       "kvorum-maintenance"?: 0 | 1;
       "kvorum-away"?: "reboot" | "off" | "sleep";
       "kvorum-until"?: number;
@@ -4642,6 +4646,7 @@ export interface Answers {
         hastate?: string;
         "kvorum-trouble"?: string;
         "kvorum-crashed"?: number;
+        "kvorum-moving"?: number;
         "kvorum-recovered-from"?: string;
         "kvorum-ha-paused"?: number;
         "kvorum-check"?: string;
@@ -4828,6 +4833,7 @@ export interface Events {
     reason: string;
     online: Array<string>;
     offline: Array<string>;
+    awaits?: Array<string>;
   };
   resource: {
     id: string;
@@ -4855,11 +4861,13 @@ export interface Events {
     hastate?: string;
     "kvorum-trouble"?: string;
     "kvorum-crashed"?: number;
+    "kvorum-moving"?: number;
     "kvorum-recovered-from"?: string;
     "kvorum-ha-paused"?: number;
     "kvorum-check"?: string;
     "kvorum-check-state"?: "passing" | "starting" | "failing" | "failed" | "unreachable" | "idle";
   } | {
+    "kvorum-state"?: "online" | "offline" | "unknown" | "joining" | "rebooting" | "off" | "asleep" | "returning" | "maintenance";
     "kvorum-maintenance"?: 0 | 1;
     "kvorum-away"?: "reboot" | "off" | "sleep";
     "kvorum-until"?: number;
@@ -4903,6 +4911,8 @@ export interface Events {
     cause?: { code: string; values: { [key: string]: string | number } };
     downtime_ms?: number;
   };
+  votes: { [key: string]: string };
+  problems: { [key: string]: string };
   log: { n: number; t: string; role?: string; shown?: string };
   progress: { progress: number; doing: string };
   end: {

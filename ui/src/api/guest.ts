@@ -1,10 +1,11 @@
 /** The requests of a guest's tabs and of the wizard: devices, options, snapshots, consoles, new guests. */
 
-import { useQueries } from "@tanstack/react-query";
 import type { Answer, Having, Row } from "./answers";
 import { call } from "./client";
 import { callAndRefresh, refreshAll, reread, startTask, useGuest, useLive } from "./live";
 import { containerPath, guestPath, nodePath, vmPath, type GuestPlace, type GuestType } from "./paths";
+import { useQueries } from "./query";
+import { NOTHING, on } from "./topics";
 
 /**
  * A row of GET …/pending. `value` is the current value, and `pending` is the value after the next start.
@@ -43,19 +44,23 @@ export const usePending = (guest: GuestPlace) =>
   });
 
 export const useSnapshots = (guest: GuestPlace) =>
-  useLive(["snapshots", guest.vmid, guest.node], `${guestPath(guest)}/snapshot`, {
+  useLive(["snapshots", guest.vmid, guest.node], `${guestPath(guest)}/snapshot`, [on.guestFile(guest.vmid)], {
     missing: null,
   });
 
-export const useStorages = (node: string) => useLive(["storages", node], `${nodePath(node)}/storage`);
+export const useStorages = (node: string) =>
+  useLive(["storages", node], `${nodePath(node)}/storage`, [on.taskEnd, on.storages, on.file("storage.cfg")]);
 
 export const useSnapshotFeature = (guest: GuestPlace) =>
-  useLive(["snapshot-feature", guest.vmid, guest.node], `${guestPath(guest)}/feature?feature=snapshot`);
+  useLive(["snapshot-feature", guest.vmid, guest.node], `${guestPath(guest)}/feature?feature=snapshot`, [
+    on.guestFile(guest.vmid),
+  ]);
 
 export const useVolumes = (node: string, storage: string, content: string) =>
   useLive(
     ["volumes", node, storage, content],
     `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content?content=${content}`,
+    [on.taskEnd, on.storages],
     { missing: [] },
   );
 
@@ -64,6 +69,7 @@ export function useFiles(node: string, storages: readonly string[], content: "is
   const answers = useQueries({
     queries: storages.map((storage) => ({
       queryKey: ["volumes", node, storage, content],
+      changedBy: [on.taskEnd, on.storages],
       queryFn: () =>
         call("GET", `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content`, { content }),
     })),
@@ -76,19 +82,24 @@ export function useFiles(node: string, storages: readonly string[], content: "is
 }
 
 export const useBridges = (node: string) =>
-  useLive(["bridges", node], `${nodePath(node)}/network`, {
+  useLive(["bridges", node], `${nodePath(node)}/network`, [on.file("sdn/.running-config"), on.taskEnd], {
     missing: [],
     parameters: { type: "any_bridge" },
   });
 
 export const useCpuModels = (node: string) =>
-  useLive(["cpus", node], `${nodePath(node)}/capabilities/qemu/cpu`, { missing: [] });
+  useLive(
+    ["cpus", node],
+    `${nodePath(node)}/capabilities/qemu/cpu`,
+    [on.file("virtual-guest/cpu-models.conf")],
+    { missing: [] },
+  );
 
 export const useUsbDevices = (node: string, enabled = true) =>
-  useLive(["usb", node], `${nodePath(node)}/hardware/usb`, { missing: [], polled: true, enabled });
+  useLive(["usb", node], `${nodePath(node)}/hardware/usb`, [on.time], { missing: [], enabled });
 
 export const useMachines = (node: string) =>
-  useLive(["machines", node], `${nodePath(node)}/capabilities/qemu/machines`, {
+  useLive(["machines", node], `${nodePath(node)}/capabilities/qemu/machines`, NOTHING, {
     missing: [],
   });
 

@@ -1,10 +1,11 @@
 /** The requests for high availability (HA): its daemons, the guests that it manages, and its rules. */
 
-import { useQuery } from "@tanstack/react-query";
 import type { Having, Item, Row } from "./answers";
 import { call, joinErrors, type Parameters } from "./client";
-import { callAndRefresh, outdate, POLL_MS, useLive, type Live } from "./live";
+import { callAndRefresh, useLive } from "./live";
 import { nodePath } from "./paths";
+import { outdate, POLL_MS, useQuery, type Live } from "./query";
+import { on, ONE_LOOK } from "./topics";
 import { isNews, readWarnings, type Warning } from "./warnings";
 
 /** A row of GET /cluster/ha/status/current. */
@@ -39,10 +40,10 @@ export type NodeOutlook = Having<
 >;
 
 export const useOutlook = (): Live<NodeOutlook[]> =>
-  useLive(["ha", "outlook"], "/kvorum/cluster/ha/outlook", {
+  useLive(["ha", "outlook"], "/kvorum/cluster/ha/outlook", [...HA, on.problems, on.time], {
     missing: NO_OUTLOOK,
-    polled: true,
   });
+const HA = [on.file("ha/"), on.members, on.votes] as const;
 const NO_OUTLOOK: never[] = [];
 
 /**
@@ -56,6 +57,7 @@ export const useHaStatus = (enabled = true) =>
   useQuery({
     enabled,
     queryKey: ["ha", "status"],
+    changedBy: [...HA, on.time],
     queryFn: readHaStatus,
     refetchInterval: ({ state }) =>
       state.data?.some((row) => row["kvorum-fencing"] ?? row["kvorum-waits"]?.cause === "away")
@@ -71,12 +73,14 @@ export const useHaStatus = (enabled = true) =>
 export const useHaResources = () =>
   useQuery({
     queryKey: ["ha", "resources"],
+    changedBy: ONE_LOOK,
     queryFn: () => call("GET", "/cluster/ha/resources"),
     gcTime: 0,
     staleTime: 0,
   });
 
-export const useHaRules = () => useLive(["ha", "rules"], "/cluster/ha/rules", { missing: NO_RULES });
+export const useHaRules = () =>
+  useLive(["ha", "rules"], "/cluster/ha/rules", [on.file("ha/")], { missing: NO_RULES });
 const NO_RULES: HaRule[] = [];
 
 /** A row of GET /cluster/log. `time` is in Unix seconds. */
@@ -88,6 +92,7 @@ export type PastFailure = Row<"/kvorum/cluster/failures">;
 export const useFailures = (vmid: number | undefined, enabled: boolean) =>
   useQuery({
     queryKey: ["failures", vmid],
+    changedBy: [on.file("failures.jsonl"), on.time],
     queryFn: () => call("GET", "/kvorum/cluster/failures", { vmid }),
     enabled,
     refetchInterval: FAILURES_POLL_MS,
@@ -100,7 +105,8 @@ export type Rescue = Row<"/kvorum/cluster/rescues">;
 
 /** Returns what has become of the guests of failed nodes. Replicas have no events, so it is polled. */
 export const useRescues = (enabled: boolean): readonly Rescue[] =>
-  useLive(["ha", "rescues"], "/kvorum/cluster/rescues", { missing: null, polled: true, enabled }).data ?? [];
+  useLive(["ha", "rescues"], "/kvorum/cluster/rescues", [...HA, on.time], { missing: null, enabled }).data ??
+  [];
 
 /** Starts the HA services on some nodes, now and at every boot. Throws one error for all nodes that fail. */
 export async function enableHaOn(nodes: readonly string[]): Promise<void> {

@@ -1,11 +1,12 @@
 /** The tasks of a node or guest, as far back as the nodes keep them. */
 
-import { useQuery } from "@tanstack/react-query";
 import { deletions, isConsole, isOfEarlierGuest, newest } from "../tasks/model";
 import { call, isSilent } from "./client";
 import { inTurns } from "./inTurns";
 import { useTasks } from "./live";
 import { nodePath } from "./paths";
+import { useQuery } from "./query";
+import { on } from "./topics";
 import type { TaskRow } from "./types";
 
 /** Selects the tasks to list: all tasks of `nodes`, or only those of the guest `vmid`. */
@@ -39,6 +40,7 @@ export function useHistory(
   const query = useQuery({
     queryKey: ["history", vmid ?? "", nodes.join(), count, onlyFailed],
     enabled,
+    changedBy: [on.taskEnd, on.members],
     queryFn: async () => {
       const parameters = { vmid, limit: count, source: "all", errors: onlyFailed ? 1 : undefined };
       const answers = await inTurns(nodes, (node) => call("GET", `${nodePath(node)}/tasks`, parameters));

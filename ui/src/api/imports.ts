@@ -1,10 +1,11 @@
 /** The requests that import VMs from VMware, and move them to virtio. */
 
-import { useQueries } from "@tanstack/react-query";
 import type { Answer, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, startTask, useLive } from "./live";
 import { vmPath, nodePath } from "./paths";
+import { useQueries } from "./query";
+import { on, ONE_LOOK } from "./topics";
 
 export type ImportPlan = Answer<"/kvorum/nodes/{}/import-plan">;
 export type InterruptedImport = Row<"/kvorum/nodes/{}/imports">;
@@ -14,6 +15,7 @@ export const usePlans = (node: string, sources: readonly string[]) =>
   useQueries({
     queries: sources.map((source) => ({
       queryKey: ["import plan", node, source],
+      changedBy: ONE_LOOK,
       queryFn: () => call("GET", `/kvorum${nodePath(node)}/import-plan`, { source }),
       staleTime: "static" as const,
       gcTime: 0,
@@ -21,7 +23,9 @@ export const usePlans = (node: string, sources: readonly string[]) =>
   });
 
 export const useInterruptedImports = (node: string) =>
-  useLive(["volumes", node, "interrupted imports"], `/kvorum${nodePath(node)}/imports`, { missing: [] });
+  useLive(["volumes", node, "interrupted imports"], `/kvorum${nodePath(node)}/imports`, [on.taskEnd], {
+    missing: [],
+  });
 
 export async function importVm(node: string, vmid: number, parameters: Parameters): Promise<string> {
   return startTask("POST", `/kvorum${vmPath(node, vmid)}/import`, parameters);

@@ -1,12 +1,13 @@
 /** The requests that launch a VM from a cloud image, and that recognize ISO images. */
 
-import { useQueries, useQuery } from "@tanstack/react-query";
 import { storagesFor } from "../hardware/disk";
 import type { Answer, Row } from "./answers";
 import { call } from "./client";
 import { useStorages } from "./guest";
 import { startTask } from "./live";
 import { nodePath, storagePath } from "./paths";
+import { useQueries, useQuery } from "./query";
+import { NOTHING, on } from "./topics";
 
 export type Iso = Row<"/kvorum/nodes/{}/storage/{}/isos">;
 export type Size = Answer<"/kvorum/nodes/{}/launch">["sizes"][number];
@@ -20,6 +21,7 @@ export function useIsos(node: string) {
   const answers = useQueries({
     queries: storages.map((storage) => ({
       queryKey: ["volumes", node, storage, "systems"],
+      changedBy: [on.taskEnd, on.storages],
       queryFn: () => listIsos(node, storage),
     })),
   });
@@ -32,6 +34,7 @@ export function useIsos(node: string) {
 export const useVmImages = (node: string) =>
   useQuery({
     queryKey: ["vm images", node],
+    changedBy: [on.file("vm-images.cfg"), on.taskEnd],
     queryFn: () => call("GET", `/kvorum${nodePath(node)}/vm-images`),
   });
 
@@ -39,6 +42,7 @@ export const useVmImages = (node: string) =>
 export const useLaunches = (node: string, after = "") =>
   useQuery({
     queryKey: ["launches", node, after],
+    changedBy: NOTHING,
     queryFn: () => call("GET", `/kvorum${nodePath(node)}/launch`),
   });
 

@@ -1,18 +1,20 @@
 /**
  * Provides the cluster's data to the page, and keeps it up to date. Events from the server (`stream.ts`)
- * update the cached answers. If an event only says that something has changed, the page requests that data
- * again. Without an event stream, the page polls every few seconds.
+ * update the cached answers. If an event only says that something has changed, the page requests the answers
+ * again that have declared its topic (`topics.ts`). Without an event stream, the page polls every few seconds.
  */
 
-import { QueryClient, useQuery, type QueryFilters, type UseQueryResult } from "@tanstack/react-query";
 import type { Answer, Known } from "./answers";
-import { applyMembership, applyResources, applyTasks, staleKeys, readChange, type Change } from "./changes";
+import { applyMembership, applyResources, applyTasks, readChange, type Change } from "./changes";
 import { ApiError, call, type Parameters, type Verb } from "./client";
 import { pollMs } from "./feed";
 import { HeldFigures } from "./figures";
 import { guestPath, nodePath, type GuestPath, type GuestPlace } from "./paths";
+import { isPolled, liveData, outdate, outdateBy, POLL_MS, readQuery, useQuery, type Live } from "./query";
+import { expectNewKeys } from "./session";
 import type { ServerEvent } from "./sse";
 import { listen, useFeed } from "./stream";
+import { NOTHING, on, QUORUM, topicsOf, type ChangedBy } from "./topics";
 import type { ClusterStatusRow, GuestConfig, GuestStatus, Resource, TaskRow } from "./types";
 
 /**
@@ -22,8 +24,6 @@ import type { ClusterStatusRow, GuestConfig, GuestStatus, Resource, TaskRow } fr
 const UNAVAILABLE_POLL_MS = 30_000;
 /** The polling interval for a node's load average and swap usage, which are not part of any event. */
 const NODE_STATUS_MS = 10_000;
-/** The polling interval for links, clocks and the QDevice, which have no events. */
-export const POLL_MS = 10_000;
 const BACKUP_POLL_MS = 2_000;
 /** How long new statistics wait before they are drawn. */
 const FIGURES_MS = 1000;
@@ -34,34 +34,6 @@ export const REALMS_KEY = "realms";
  */
 const GUEST_RETRIES = 4;
 const GUEST_RETRY_MS = 700;
-
-export type Live<T> = UseQueryResult<T>;
-
-/** The page's cache of answers. */
-export const liveData = new QueryClient({
-  defaultOptions: {
-    queries: {
-      retry: false,
-      staleTime: 1000,
-      refetchOnWindowFocus: false,
-      // By default, requests pause while the browser thinks that it is offline. The node may still answer.
-      networkMode: "always",
-      refetchOnReconnect: true,
-    },
-  },
-});
-
-/** Marks answers as outdated, and requests the visible ones again. */
-export function outdate(filters: QueryFilters): Promise<void> {
-  // The cache doesn't repeat a first or unwatched request that is under way, though it may miss the change.
-  for (const query of liveData.getQueryCache().findAll({ ...filters, fetchStatus: "fetching" })) {
-    if (query.state.data !== undefined && query.isActive()) continue;
-    const again = () =>
-      liveData.invalidateQueries({ queryKey: query.queryKey, exact: true }, { cancelRefetch: false });
-    void query.promise?.then(again, () => undefined);
-  }
-  return liveData.invalidateQueries(filters);
-}
 
 /** Waits until an answer that has just been outdated is back, even if no view shows it now. */
 export async function reread(queryKey: readonly unknown[]): Promise<void> {
@@ -122,26 +94,27 @@ export function forgetAll(): void {
 /** Returns the rows of /cluster/status. The list is empty for users who may not see the cluster. */
 export const useClusterStatus = () =>
   useEventList<ClusterStatusRow>("status", () => call("GET", "/cluster/status"), applyMembership, {
+    changedBy: [on.members, on.file("corosync.conf")],
     forbidden: NO_STATUS_ROWS,
   });
 export const useResources = () =>
   useEventList<Resource>("resources", () => call("GET", "/cluster/resources"), applyResources);
 export const useTasks = () => useEventList<TaskRow>("tasks", () => call("GET", "/cluster/tasks"), applyTasks);
-export const useConfiguredNodes = () => useLive(["votes"], "/cluster/config/nodes", { missing: NO_NODES });
-export const useQuorum = () => useLive(["quorum"], "/kvorum/quorum", { missing: null });
+export const useConfiguredNodes = () =>
+  useLive(["votes"], "/cluster/config/nodes", [on.members, on.file("corosync.conf")], { missing: NO_NODES });
+export const useQuorum = () =>
+  useLive(["quorum"], "/kvorum/quorum", [...QUORUM, on.problems], { missing: null });
 
-/**
- * Returns the state of the links and clocks.
- * They have no events, so they are polled while the page shows them.
- */
+/** Returns the state of the links and clocks. */
 export const useLinks = () =>
   useQuery({
     queryKey: ["links"],
+    changedBy: [on.members, on.problems, on.time],
     queryFn: () => call("GET", "/kvorum/links"),
-    refetchInterval: POLL_MS,
   });
 
-export const useNodeStatus = (node: string) => useLive(["node", node], `${nodePath(node)}/status`);
+export const useNodeStatus = (node: string) =>
+  useLive(["node", node], `${nodePath(node)}/status`, [on.members]);
 
 /** Returns a guest's status. A backup's progress has no events, so it is polled. */
 export const useGuestStatus = (guest: GuestPlace & { lock?: string | undefined }, enabled: boolean) =>
@@ -162,9 +135,12 @@ export const useGuestConfig = (guest: GuestPlace, enabled = true) =>
  */
 export function prefetchGuest(guest: GuestPlace): void {
   const queryKey = ["config", guest.vmid, guest.node];
-  liveData
-    .query({ queryKey, queryFn: () => readConfig(guestPath(guest)), ...RETRY_ELSEWHERE })
-    .catch(() => undefined); // The view shows the error.
+  readQuery({
+    queryKey,
+    changedBy: ofGuest(guest.vmid),
+    queryFn: () => readConfig(guestPath(guest)),
+    ...RETRY_ELSEWHERE,
+  }).catch(() => undefined); // The view shows the error.
 }
 
 /** Returns a guest's settings. A container's raw lines become settings too, with a line for each value. */
@@ -182,18 +158,29 @@ ${value}`
 }
 
 export const useMigrationCheck = (guest: GuestPlace) =>
-  useLive(["migrate", guest.vmid, guest.node], `${guestPath(guest)}/migrate`, {
-    missing: null,
+  useLive(
+    ["migrate", guest.vmid, guest.node],
+    `${guestPath(guest)}/migrate`,
+    [...ofGuest(guest.vmid), on.members, on.storages],
+    {
+      missing: null,
+    },
+  );
+
+/** Returns the realms for the login. */
+export const useRealms = () =>
+  useQuery({
+    queryKey: [REALMS_KEY],
+    changedBy: [on.file("domains.cfg")],
+    queryFn: () => call("GET", "/access/domains"),
+    retry: 2,
   });
 
-/** Returns the realms for the login. Requested once. */
-export const useRealms = () =>
-  useQuery({ queryKey: [REALMS_KEY], queryFn: () => call("GET", "/access/domains"), retry: 2 });
-
-/** Returns the version of the node that serves this page. Requested once. */
+/** Returns the version of the node that serves this page. An upgrade restarts the stream. */
 export const useVersion = () =>
   useQuery({
     queryKey: ["version"],
+    changedBy: NOTHING,
     queryFn: () => call("GET", "/version"),
     staleTime: Infinity,
   });
@@ -201,33 +188,35 @@ export const useVersion = () =>
 interface LiveOptions<Missing> {
   missing: Missing;
   parameters?: Parameters;
-  polled?: boolean;
   enabled?: boolean;
 }
 
 /**
  * Returns the answer to GET `path`, and requests it again when it is outdated.
  * `missing` is returned if this server has no such method.
- * Set `polled` for data that has no events, so that it is polled while the page shows it.
  */
 export function useLive<Path extends string>(
   key: readonly unknown[],
   path: Known<Path>,
+  changedBy: ChangedBy,
   options: LiveOptions<null>,
 ): Live<Answer<Path> | null>;
 export function useLive<Path extends string>(
   key: readonly unknown[],
   path: Known<Path>,
+  changedBy: ChangedBy,
   options?: LiveOptions<Answer<Path>>,
 ): Live<Answer<Path>>;
 export function useLive<Path extends string>(
   key: readonly unknown[],
   path: Known<Path>,
+  changedBy: ChangedBy,
   options?: LiveOptions<unknown>,
 ): Live<unknown> {
   const interval = useFeed(pollMs);
   return useQuery({
     queryKey: key,
+    changedBy,
     enabled: options?.enabled ?? true,
     queryFn: async () => {
       try {
@@ -241,7 +230,7 @@ export function useLive<Path extends string>(
     },
     refetchInterval: (query) => {
       if (options && query.state.data === options.missing && interval !== false) return UNAVAILABLE_POLL_MS;
-      return options?.polled && interval === false ? POLL_MS : interval;
+      return isPolled(changedBy) && interval === false ? POLL_MS : interval;
     },
   });
 }
@@ -256,18 +245,19 @@ function useEventList<Row>(
   key: string,
   request: () => Promise<Row[]>,
   apply: Apply<Row>,
-  fallback?: { forbidden: Row[] },
+  { changedBy = [on.rows], forbidden }: { changedBy?: ChangedBy; forbidden?: Row[] } = {},
 ): Live<Row[]> {
   const interval = useFeed(pollMs);
   return useQuery({
     queryKey: [key],
+    changedBy,
     queryFn: async () => {
       const queuedChanges: Change[] = [];
       changeQueues.add(queuedChanges);
       try {
         return apply(await request(), queuedChanges);
       } catch (error) {
-        if (fallback && error instanceof ApiError && error.status === 403) return fallback.forbidden;
+        if (forbidden && error instanceof ApiError && error.status === 403) return forbidden;
         throw error;
       } finally {
         changeQueues.delete(queuedChanges);
@@ -293,14 +283,21 @@ function applyEvents(events: ServerEvent[]): void {
   const changes = events.flatMap(({ name, data }) => readChange(name, data) ?? []);
   if (changes.length === 0) return;
   for (const queuedChanges of changeQueues) queuedChanges.push(...changes);
+  if (changes.some(changesKeys)) expectNewKeys();
   const oldRows = liveData.getQueryData<Resource[]>(["resources"]) ?? [];
   update<Resource>("resources", (rows) => applyResources(rows, heldFigures.sift(rows, changes)));
   if (!heldFigures.isEmpty) figuresTimer ??= setTimeout(showFigures, FIGURES_MS);
   update<TaskRow>("tasks", (rows) => applyTasks(rows, changes));
   update<ClusterStatusRow>("status", (rows) => applyMembership(rows, changes));
-  for (const queryKey of staleKeys(oldRows, changes, reportedStatus)) void outdate({ queryKey });
+  void outdateBy(topicsOf(oldRows, changes, reportedStatus));
   for (const change of changes) if (change.name === "resource") refreshNodeStatus(change.data.id);
 }
+
+/** Returns whether a node has begun to join or leave a cluster. A command or another page may have asked for it. */
+const changesKeys = (change: Change): boolean =>
+  change.name === "task" &&
+  change.data.endtime === undefined &&
+  ["clusterjoin", "clusterleave"].includes(change.data.type);
 
 /** Returns the status that a guest's own node last reported for it, if the cache has one. */
 function reportedStatus(vmid: number): GuestStatus["status"] | undefined {
@@ -336,6 +333,7 @@ export function useGuest<T>(
   const { node, vmid } = guest;
   return useQuery({
     queryKey: [key, vmid, node],
+    changedBy: ofGuest(vmid),
     queryFn: () => request(guestPath(guest)),
     refetchInterval: polledMs ?? interval,
     enabled,
@@ -343,6 +341,8 @@ export function useGuest<T>(
     ...RETRY_ELSEWHERE,
   });
 }
+
+const ofGuest = (vmid: number) => [on.guestFile(vmid), on.guestState(vmid)] as const;
 
 const RETRY_ELSEWHERE = {
   retryDelay: GUEST_RETRY_MS,

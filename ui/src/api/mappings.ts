@@ -3,6 +3,7 @@
 import type { Row } from "./answers";
 import type { Parameters } from "./client";
 import { callAndRefresh, useLive } from "./live";
+import { on } from "./topics";
 
 export const MAPPING_KINDS = ["pci", "usb", "dir"] as const;
 export type MappingKind = (typeof MAPPING_KINDS)[number];
@@ -15,7 +16,7 @@ const NONE: never[] = [];
 const pathOf = (kind: MappingKind) => `/cluster/mapping/${kind}` as "/cluster/mapping/pci";
 
 export const useMappings = (kind: MappingKind, enabled = true) =>
-  useLive(["mappings", kind], pathOf(kind), { missing: NONE, polled: true, enabled });
+  useLive(["mappings", kind], pathOf(kind), [on.file("mapping/"), on.time], { missing: NONE, enabled });
 export const addMapping = (kind: MappingKind, settings: Parameters) =>
   callAndRefresh("POST", pathOf(kind), settings);
 export const changeMapping = (kind: MappingKind, id: string, changes: Parameters) =>
@@ -24,8 +25,7 @@ export const removeMapping = (kind: MappingKind, id: string) =>
   callAndRefresh("DELETE", `${pathOf(kind)}/${encodeURIComponent(id)}`);
 
 export const usePciDevices = (node: string, enabled = true) =>
-  useLive(["pci", node], `/nodes/${encodeURIComponent(node)}/hardware/pci`, {
+  useLive(["pci", node], `/nodes/${encodeURIComponent(node)}/hardware/pci`, [on.time], {
     missing: NONE,
-    polled: true,
     enabled,
   });

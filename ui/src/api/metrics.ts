@@ -3,6 +3,7 @@
 import type { Answer, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, useLive } from "./live";
+import { on } from "./topics";
 
 const PATH = "/cluster/metrics/server";
 const NO_DELIVERIES: Delivery[] = [];
@@ -11,13 +12,12 @@ export type MetricServer = Row<typeof PATH>;
 export type ServerSettings = Answer<"/cluster/metrics/server/{}">;
 export type Delivery = Row<"/kvorum/cluster/metrics/status">;
 
-export const useMetricServers = () => useLive(["metric servers", "list"], PATH);
+export const useMetricServers = () => useLive(["metric servers", "list"], PATH, [on.file("status.cfg")]);
 
 /** Returns for each enabled server and each node whether the figures arrive. */
 export const useDeliveries = () =>
-  useLive(["metric servers", "status"], "/kvorum/cluster/metrics/status", {
+  useLive(["metric servers", "status"], "/kvorum/cluster/metrics/status", [on.file("status.cfg"), on.time], {
     missing: NO_DELIVERIES,
-    polled: true,
   });
 
 export const serverPath = (id: string) => `${PATH}/${encodeURIComponent(id)}` as const;

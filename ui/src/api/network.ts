@@ -2,9 +2,10 @@
 
 import type { AnswerBody, Having, Row } from "./answers";
 import { call, readAnswer, type Parameters } from "./client";
-import { useQuery } from "@tanstack/react-query";
-import { callAndRefresh, refreshAll, type Live } from "./live";
+import { callAndRefresh, refreshAll } from "./live";
 import { nodePath, taskPath } from "./paths";
+import { useQuery, type Live } from "./query";
+import { on } from "./topics";
 
 export type InterfaceRow = Having<Row<"/nodes/{}/network">, "iface" | "type">;
 
@@ -19,6 +20,7 @@ const networkPath = (node: string) => `${nodePath(node)}/network` as const;
 export const useInterfaces = (node: string): Live<NetworkAnswer> =>
   useQuery({
     queryKey: ["interfaces", node],
+    changedBy: [on.taskEnd, on.time],
     queryFn: () => readAnswer(networkPath(node)),
     refetchInterval: 15_000,
   });

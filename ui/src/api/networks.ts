@@ -1,9 +1,10 @@
 /** The requests for the guests' networks and their port forwards. `network.ts` has a node's interfaces. */
 
-import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import type { Item, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, startTask, useLive } from "./live";
+import { keepPreviousData, useQuery } from "./query";
+import { on } from "./topics";
 
 export type Network = Row<"/kvorum/cluster/networks">;
 export type NetworkGuest = Item<Network["guests"]>;
@@ -16,12 +17,17 @@ export const spanOf = ({ port, "last-port": last }: Forward): string =>
 const NETWORKS = "/kvorum/cluster/networks";
 const FORWARDS = "/kvorum/cluster/forwards";
 const NONE: never[] = [];
+const NETWORK = [on.file("sdn/"), on.members, on.anyGuestFile] as const;
 
 /** Set `polled` to follow the gateway's node and the troubles. The nodes report them without an event. */
-export const useNetworks = (options: { polled?: boolean; enabled?: boolean } = {}) =>
-  useLive(["networks", "list"], NETWORKS, { missing: NONE, ...options });
+export const useNetworks = ({ polled = false, enabled = true } = {}) =>
+  useLive(["networks", "list"], NETWORKS, polled ? [...NETWORK, on.time] : NETWORK, {
+    missing: NONE,
+    enabled,
+  });
 
-export const useForwards = () => useLive(["networks", "forwards"], FORWARDS, { missing: NONE, polled: true });
+export const useForwards = () =>
+  useLive(["networks", "forwards"], FORWARDS, [...NETWORK, on.time], { missing: NONE });
 
 export type Reach = Row<"/kvorum/cluster/guest-addresses">;
 
@@ -33,6 +39,7 @@ export function useReach(guests: readonly { vmid: number; state: string }[]) {
   const vms = guests.flatMap(({ vmid, state }) => (state === "running" ? [vmid] : [])).join();
   return useQuery({
     queryKey: ["reach", vms],
+    changedBy: [on.file("sdn/"), on.time],
     queryFn: () => call("GET", "/kvorum/cluster/guest-addresses", { vms }),
     enabled: vms !== "",
     refetchInterval: REACH_POLL_MS,

@@ -3,6 +3,7 @@
 import type { Answer, Merged, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, refreshAll, useLive } from "./live";
+import { NOTHING, on } from "./topics";
 
 const PATH = "/cluster/notifications";
 const NO_DELIVERIES: DeliveryRow[] = [];
@@ -16,15 +17,17 @@ export type TargetSettings = Merged<Answer<`/cluster/notifications/endpoints/${T
 
 export type MatcherRow = Row<"/cluster/notifications/matchers">;
 
-export const useTargets = () => useLive(["notifications", "targets"], `${PATH}/targets`);
-export const useMatchers = () => useLive(["notifications", "matchers"], `${PATH}/matchers`);
+export const useTargets = () =>
+  useLive(["notifications", "targets"], `${PATH}/targets`, [on.file("notifications.cfg")]);
+export const useMatchers = () =>
+  useLive(["notifications", "matchers"], `${PATH}/matchers`, [on.file("notifications.cfg")]);
 
 export type Preset = Row<"/kvorum/cluster/notifications/presets">;
 const NO_PRESETS: Preset[] = [];
 
 /** Returns the services for which the server sets a target up from a few values. */
 export const usePresets = () =>
-  useLive(["notifications", "presets"], `/kvorum${PATH}/presets`, { missing: NO_PRESETS });
+  useLive(["notifications", "presets"], `/kvorum${PATH}/presets`, NOTHING, { missing: NO_PRESETS });
 export const savePreset = (settings: Parameters) =>
   callAndRefresh("POST", `/kvorum${PATH}/targets`, settings);
 export const sendProblemsTo = (name: string) =>
@@ -34,18 +37,20 @@ export type DeliveryRow = Row<"/kvorum/cluster/notifications/status">;
 
 /** Returns each target's queue, last success and last error on each node. */
 export const useDeliveries = () =>
-  useLive(["notifications", "status"], `/kvorum${PATH}/status`, { missing: NO_DELIVERIES, polled: true });
+  useLive(["notifications", "status"], `/kvorum${PATH}/status`, [on.file("notifications.cfg"), on.time], {
+    missing: NO_DELIVERIES,
+  });
 
 const HEARTBEAT = `/kvorum${PATH}/heartbeat` as const;
 
 export const useHeartbeat = () =>
-  useLive(["notifications", "heartbeat"], HEARTBEAT, { missing: null, polled: true });
+  useLive(["notifications", "heartbeat"], HEARTBEAT, [on.time], { missing: null });
 export const setHeartbeat = (url: string) => callAndRefresh("POST", HEARTBEAT, { url });
 export const removeHeartbeat = () => callAndRefresh("DELETE", HEARTBEAT);
 
 /** Returns whether the node that serves this page has a sendmail program. */
 export const useSendmail = () =>
-  useLive(["notifications", "sendmail"], `/kvorum${PATH}/sendmail`, { missing: 1 });
+  useLive(["notifications", "sendmail"], `/kvorum${PATH}/sendmail`, [on.taskEnd], { missing: 1 });
 
 export const targetPath = (type: TargetType, name: string) =>
   `${endpoint(type)}/${encodeURIComponent(name)}` as const;

@@ -3,14 +3,14 @@
 import type { Row } from "./answers";
 import { callAndRefresh, useLive } from "./live";
 import { nodePath } from "./paths";
+import { on } from "./topics";
 
 export type Severity = Problem["severity"];
 
 export type Problem = Row<"/cluster/problems">;
 
-/** Returns the server's list. It is polled, because problems have no events. */
 export const useProblemRows = () =>
-  useLive(["problems"], "/cluster/problems", { missing: null, polled: true });
+  useLive(["problems"], "/cluster/problems", [on.problems], { missing: null });
 
 /** Repeats the checks of the node that serves the page. */
 export async function checkProblems(): Promise<void> {

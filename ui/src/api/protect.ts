@@ -1,9 +1,10 @@
 /** The requests of "Protect": its plan, and its task. */
 
-import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import type { Answer } from "./answers";
 import { call } from "./client";
 import { startTask } from "./live";
+import { keepPreviousData, useQuery } from "./query";
+import { on } from "./topics";
 
 const PATH = "/kvorum/cluster/protect";
 
@@ -21,6 +22,7 @@ export const usePlan = (vmids: readonly number[], choices: Choices, pollMs: numb
   useQuery({
     queryKey: ["protect", vmids, choices],
     refetchInterval: pollMs,
+    changedBy: [on.members, on.storages, on.file("jobs.cfg"), on.file("replication.cfg")],
     queryFn: () => call("GET", PATH, { vms: vmids.join(), ...choices }),
     placeholderData: keepPreviousData,
     gcTime: 0,

@@ -1,13 +1,13 @@
 /** The page's requests for realms, and for the jobs that sync them. */
 
-import { useQuery } from "@tanstack/react-query";
 import type { Known, Row } from "./answers";
 import { call, type Parameters, type Verb } from "./client";
-import { callAndRefresh, outdate, REALMS_KEY } from "./live";
+import { callAndRefresh, REALMS_KEY } from "./live";
+import { outdate, useQuery } from "./query";
+import { on } from "./topics";
 
 const JOBS_PATH = "/cluster/jobs/realm-sync";
 /** The polling interval for sync jobs, whose runs have no events. */
-const POLL_MS = 10_000;
 
 export const realmPath = (realm: string) => `/access/domains/${encodeURIComponent(realm)}` as const;
 
@@ -33,8 +33,8 @@ export type SyncJob = Row<"/cluster/jobs/realm-sync">;
 export const useSyncJobs = () =>
   useQuery({
     queryKey: ["realm-sync"],
+    changedBy: [on.file("jobs.cfg"), on.time],
     queryFn: () => call("GET", JOBS_PATH),
-    refetchInterval: POLL_MS,
   });
 
 export const addSyncJob = (id: string, settings: Parameters) => callAndRefresh("POST", jobPath(id), settings);

@@ -1,12 +1,14 @@
 /** The requests for replication jobs. */
 
-import { useQueries, useQuery } from "@tanstack/react-query";
 import type { Having, Row } from "./answers";
 import { call, type Parameters } from "./client";
-import { callAndRefresh, POLL_MS as LIST_POLL_MS, useLive } from "./live";
+import { callAndRefresh, useLive } from "./live";
+import { useQueries, useQuery } from "./query";
+import { on } from "./topics";
 
 /** The polling interval. Replication jobs have no events, and may run every few seconds. */
 const POLL_MS = 3_000;
+const JOBS = [on.file("replication.cfg"), on.taskEnd, on.members] as const;
 
 /** A row of GET /nodes/{node}/replication. Times are Unix seconds, and 0 means never. */
 export type ReplicationRow = Having<Row<"/nodes/{}/replication">, "id"> & { target: string };
@@ -20,20 +22,22 @@ async function readJobs(node: string, guest?: number): Promise<ReplicationRow[]>
 export const useReplication = (node: string, guest: number) =>
   useQuery({
     queryKey: ["replication", node, guest],
+    changedBy: [...JOBS, on.time],
     queryFn: () => readJobs(node, guest),
     refetchInterval: POLL_MS,
   });
 
 /** Returns the settings of all jobs that the user may see. */
-export const useAllJobs = () => useLive(["replication", "all"], "/cluster/replication");
+export const useAllJobs = () =>
+  useLive(["replication", "all"], "/cluster/replication", [on.file("replication.cfg")]);
 
 /** Returns the jobs of these nodes' guests with their states, by id. A silent node's jobs are missing. */
 export function useJobStates(nodes: readonly string[]) {
   const answers = useQueries({
     queries: nodes.map((node) => ({
       queryKey: ["replication", node],
+      changedBy: [...JOBS, on.time],
       queryFn: () => readJobs(node),
-      refetchInterval: LIST_POLL_MS,
     })),
   });
   const rows = answers.flatMap(({ data, error }) => (error ? [] : (data ?? [])));
@@ -49,15 +53,14 @@ export type CopyRow = Row<"/kvorum/copies/{}">;
 
 /** Returns the copies of a guest's disks on all nodes, the newest first, and then its primary. */
 export const useCopies = (vmid: number) =>
-  useLive(["replication", "copies", vmid], `/kvorum/copies/${vmid}`, {
+  useLive(["replication", "copies", vmid], `/kvorum/copies/${vmid}`, [...JOBS, on.time], {
     parameters: { primary: 1 },
     missing: null,
-    polled: true,
   });
 
 /** Returns the ids of the VMs that no longer exist, but have copies. */
 export const useRemovedGuests = () =>
-  useLive(["replication", "copies"], "/kvorum/orphaned-copies", { missing: null, polled: true });
+  useLive(["replication", "copies"], "/kvorum/orphaned-copies", [...JOBS, on.time], { missing: null });
 
 // Each of the following requests returns its task's UPID.
 
@@ -87,6 +90,7 @@ export function useGuestJobs(
       return isChanging ? POLL_MS : SLOW_POLL_MS;
     },
     queryKey: ["replication", node, vmid],
+    changedBy: [...JOBS, on.time],
     queryFn: () => readJobs(node, vmid),
   });
   return data?.filter((job) => !job.disable && job.remove_job === undefined);

@@ -2,6 +2,7 @@
 
 import type { Answer } from "./answers";
 import { useLive } from "./live";
+import { on } from "./topics";
 
 /** The privileges by path. 1 means that the privilege also holds for everything below the path. */
 export type Granted = Answer<"/access/permissions">;
@@ -47,7 +48,8 @@ export function isGrantedWithin(
 }
 
 /** Returns the user's privileges, or null if the server does not provide them. */
-export const useGranted = () => useLive(["rights"], "/access/permissions", { missing: null });
+export const useGranted = () =>
+  useLive(["rights"], "/access/permissions", [on.file("user.cfg")], { missing: null });
 
 export function useRights(): May {
   return privilegeChecker(useGranted().data);

@@ -1,10 +1,11 @@
 /** The requests that plan, start and steer the update of the whole cluster. */
 
-import { useQuery } from "@tanstack/react-query";
 import type { Answer, Item } from "./answers";
 import { words } from "../i18n/current";
 import { ApiError, call, csrfHeaders, parseAnswer } from "./client";
-import { callAndRefresh, POLL_MS, refreshAll, startTask } from "./live";
+import { callAndRefresh, refreshAll, startTask } from "./live";
+import { POLL_MS, useQuery } from "./query";
+import { NOTHING, on } from "./topics";
 
 export type Plan = Answer<"/kvorum/cluster/update/plan">;
 export type PlannedNode = Item<Plan["nodes"]>;
@@ -23,6 +24,7 @@ const RUNNING_POLL_MS = 1_500;
 export const useProgress = () =>
   useQuery({
     queryKey: ["cluster-update"],
+    changedBy: [on.file("cluster-update.json"), on.time],
     queryFn: () => call("GET", "/kvorum/cluster/update"),
     refetchInterval: ({ state }) => (state.data?.state === "running" ? RUNNING_POLL_MS : POLL_MS),
   });
@@ -31,6 +33,7 @@ export const useProgress = () =>
 export const usePlan = (choices: Choices, revision: unknown, enabled = true) =>
   useQuery({
     queryKey: ["cluster-update-plan", choices, revision],
+    changedBy: NOTHING,
     queryFn: () => call("GET", "/kvorum/cluster/update/plan", { ...choices }),
     gcTime: 0,
     enabled,

@@ -1,9 +1,10 @@
 /** The request for the recorded usage of a guest, node or storage. */
 
-import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import type { Merged, Row } from "./answers";
 import { call } from "./client";
 import type { GuestPath, NodePath, StoragePath } from "./paths";
+import { keepPreviousData, useQuery } from "./query";
+import { on } from "./topics";
 
 export type SampledPath = GuestPath | NodePath | StoragePath;
 
@@ -20,6 +21,7 @@ const STEP_MS = 60_000;
 export const useSamples = (path: SampledPath, timeframe: Timeframe) =>
   useQuery({
     queryKey: ["samples", path, timeframe],
+    changedBy: [on.time],
     queryFn: (): Promise<Sample[]> => call("GET", `${path}/rrddata`, { timeframe }),
     refetchInterval: STEP_MS,
     placeholderData: keepPreviousData,

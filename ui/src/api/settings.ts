@@ -4,11 +4,12 @@ import type { Answer, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh, useLive } from "./live";
 import { nodePath } from "./paths";
+import { on } from "./topics";
 
 /** The answer of GET /cluster/options. Most options with several properties are objects. */
 export type Options = Answer<"/cluster/options">;
 
-export const useOptions = () => useLive(["options"], "/cluster/options");
+export const useOptions = () => useLive(["options"], "/cluster/options", [on.file("datacenter.cfg")]);
 export const readOptions = () => call("GET", "/cluster/options");
 export const changeOptions = (changes: Parameters) => callAndRefresh("PUT", "/cluster/options", changes);
 
@@ -16,7 +17,10 @@ export const changeOptions = (changes: Parameters) => callAndRefresh("PUT", "/cl
 export type CertificateRow = Row<"/nodes/{}/certificates/info">;
 
 export const useCertificates = (node: string) =>
-  useLive(["certificate", node, "all"], `${nodePath(node)}/certificates/info`);
+  useLive(["certificate", node, "all"], `${nodePath(node)}/certificates/info`, [
+    on.file(`nodes/${node}/`),
+    on.taskEnd,
+  ]);
 export const installCertificate = (node: string, values: Parameters) =>
   callAndRefresh("POST", `${nodePath(node)}/certificates/custom`, { ...values, force: 1 });
 export const removeCertificate = (node: string) =>

@@ -3,11 +3,13 @@
 import { callAndRefresh, useLive } from "./live";
 import { nodePath } from "./paths";
 import type { Answer } from "./answers";
+import { on, QUORUM } from "./topics";
 
 export type SleepPlan = Answer<"/kvorum/nodes/{}/sleep">;
 export type SleepRemark = SleepPlan["notes"][number];
 
-export const useSleepPlan = (node: string) => useLive(["sleep", node], `/kvorum${nodePath(node)}/sleep`);
+export const useSleepPlan = (node: string) =>
+  useLive(["sleep", node], `/kvorum${nodePath(node)}/sleep`, [...QUORUM, on.file(`nodes/${node}/`)]);
 
 export interface SleepRequest {
   /** A schedule, or "never". */
@@ -26,3 +28,7 @@ export const sleepNode = (node: string, { wake, test, secondVote }: SleepRequest
 
 /** Sends the wake-on-LAN packet. */
 export const wakeNode = (node: string) => callAndRefresh("POST", `${nodePath(node)}/wakeonlan`);
+
+/** Records that an offline node is off on purpose. Returns the task's UPID. */
+export const leaveOff = (node: string): Promise<string> =>
+  callAndRefresh("POST", `/kvorum${nodePath(node)}/sleep`, { wake: "never" });

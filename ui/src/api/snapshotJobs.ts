@@ -3,12 +3,13 @@
 import type { Having, Row } from "./answers";
 import type { Parameters } from "./client";
 import { callAndRefresh, startTask, useLive } from "./live";
+import { on } from "./topics";
 
 const PATH = "/kvorum/snapshot-jobs";
 
 export type SnapshotJob = Having<Row<"/kvorum/snapshot-jobs">, "id" | "enabled">;
 
-export const useSnapshotJobs = () => useLive(["snapshot jobs"], PATH);
+export const useSnapshotJobs = () => useLive(["snapshot jobs"], PATH, [on.file("jobs.cfg"), on.taskEnd]);
 
 export const jobPath = (id: string) => `${PATH}/${encodeURIComponent(id)}` as const;
 const pathOn = (node: string, id: string) =>

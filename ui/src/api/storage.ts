@@ -7,25 +7,30 @@ import type { Answer, Having } from "./answers";
 import { call, type Parameters } from "./client";
 import { startTask, useLive } from "./live";
 import { nodePath, storagePath } from "./paths";
+import { NOTHING, on } from "./topics";
 
 /** Returns the whole content of a storage, as a node sees it. */
 export const useContent = (node: string, storage: string) =>
-  useLive(["volumes", node, storage], `${storagePath(node, storage)}/content`);
+  useLive(["volumes", node, storage], `${storagePath(node, storage)}/content`, [on.taskEnd, on.storages]);
 
 export type StorageUsage = Answer<"/kvorum/nodes/{}/storage/{}/usage">;
 
 /** Returns what fills a storage, or null if the user may not see that. */
 export const useUsage = (node: string, storage: string) =>
-  useLive(["volumes", node, storage, "usage"], `/kvorum${storagePath(node, storage)}/usage`, {
-    missing: null,
-  });
+  useLive(
+    ["volumes", node, storage, "usage"],
+    `/kvorum${storagePath(node, storage)}/usage`,
+    [on.taskEnd, on.storages],
+    {
+      missing: null,
+    },
+  );
 
 /** Returns the status of the Ceph cluster behind a storage. */
 export const useCephStatus = (node: string, storage: string) =>
-  useLive(["ceph", node, storage], `${nodePath(node)}/ceph/status`, {
+  useLive(["ceph", node, storage], `${nodePath(node)}/ceph/status`, [on.time], {
     parameters: { "kvorum-storage": storage },
     missing: null,
-    polled: true,
   });
 
 /** The answer of GET /nodes/N/query-url-metadata. The size is in bytes. */
@@ -62,4 +67,5 @@ export const useAppliance = (node: string, storage: string, volid: string) =>
   useLive(
     ["appliance", node, volid],
     `${nodePath(node)}/storage/${encodeURIComponent(storage)}/import-metadata?volume=${encodeURIComponent(volid)}`,
+    NOTHING,
   );

@@ -1,15 +1,20 @@
 /** The requests that manage the cluster's storages (storage.cfg), and that scan for new ones. */
 
-import { useQueries, useQuery } from "@tanstack/react-query";
 import type { Item, Row } from "./answers";
 import { call, type Parameters } from "./client";
 import { callAndRefresh } from "./live";
 import { nodePath } from "./paths";
+import { useQueries, useQuery } from "./query";
+import { NOTHING, on, ONE_LOOK } from "./topics";
 
 export type StorageEntry = Row<"/storage">;
 
 export const useStorageEntries = () =>
-  useQuery({ queryKey: ["storage entries"], queryFn: () => call("GET", "/storage") });
+  useQuery({
+    queryKey: ["storage entries"],
+    changedBy: [on.file("storage.cfg")],
+    queryFn: () => call("GET", "/storage"),
+  });
 
 /** Returns the encryption key, if the settings ask for a new one. So does `changeStorage`. */
 export async function addStorage(settings: Parameters): Promise<string | undefined> {
@@ -33,6 +38,7 @@ type Setting = Item<StorageKind["settings"]>;
 export const useStorageKinds = () =>
   useQuery({
     queryKey: ["storage kinds"],
+    changedBy: NOTHING,
     queryFn: () => call("GET", "/kvorum/storage-kinds"),
     staleTime: Infinity,
   });
@@ -57,6 +63,7 @@ export function useScans(questions: readonly Question[]) {
   const answers = useQueries({
     queries: questions.map(({ node, setting, parameters }) => ({
       queryKey: ["scan", node, setting.scan, parameters],
+      changedBy: ONE_LOOK,
       queryFn: () => scan(node, setting, parameters),
       retry: false,
       gcTime: 0,

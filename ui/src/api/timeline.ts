@@ -1,9 +1,10 @@
 /** Reads a guest's timeline, and goes back in it. */
 
-import { keepPreviousData, useQuery } from "@tanstack/react-query";
 import type { Answer, Item } from "./answers";
 import { call } from "./client";
 import { useLive } from "./live";
+import { keepPreviousData, useQuery } from "./query";
+import { on, ONE_LOOK } from "./topics";
 
 const BACKUPS_POLL_MS = 15_000;
 
@@ -27,6 +28,7 @@ export interface Wishes {
 export const usePlan = (vmid: number, wishes: Wishes) =>
   useQuery({
     queryKey: ["way back", vmid, wishes],
+    changedBy: ONE_LOOK,
     queryFn: () => call("GET", `/kvorum/guests/${vmid}/go-back`, { ...wishes }),
     placeholderData: keepPreviousData,
     gcTime: 0,
@@ -49,13 +51,13 @@ export const goBack = (vmid: number, wishes: Wishes, digest: string, areOff: boo
  */
 export function useTimeline(vmid: number) {
   const path = `/kvorum/guests/${vmid}/timeline` as const;
-  const quick = useLive(["timeline", vmid], path, {
+  const quick = useLive(["timeline", vmid], path, [on.guestFile(vmid), on.taskEnd, on.time], {
     parameters: { backups: 0 },
     missing: null,
-    polled: true,
   });
   const whole = useQuery({
     queryKey: ["backups", vmid],
+    changedBy: [on.taskEnd, on.time],
     queryFn: () => call("GET", path),
     refetchInterval: BACKUPS_POLL_MS,
   });

@@ -1,10 +1,11 @@
 /** The requests that refresh, list and install a node's updates. */
 
-import { useQuery } from "@tanstack/react-query";
 import type { Answer, Row } from "./answers";
 import { call } from "./client";
-import { startTask, type Live } from "./live";
+import { startTask } from "./live";
 import { nodePath } from "./paths";
+import { useQuery, type Live } from "./query";
+import { NOTHING, on } from "./topics";
 
 export type UpdateStatus = Answer<"/kvorum/nodes/{}/updates">;
 export type Update = Row<"/nodes/{}/apt/update">;
@@ -13,6 +14,7 @@ export type Update = Row<"/nodes/{}/apt/update">;
 export const useUpdateStatus = (node: string): Live<UpdateStatus> =>
   useQuery({
     queryKey: ["update status", node],
+    changedBy: [on.time],
     queryFn: () => call("GET", `/kvorum${nodePath(node)}/updates`),
     refetchInterval: 3_000,
   });
@@ -21,12 +23,14 @@ export const useUpdateStatus = (node: string): Live<UpdateStatus> =>
 export const useUpdates = (node: string, status: UpdateStatus): Live<Update[]> =>
   useQuery({
     queryKey: ["updates", node, status.refresh.attempted, status.installation?.upid, status.pending?.count],
+    changedBy: NOTHING,
     queryFn: () => call("GET", `${nodePath(node)}/apt/update`),
   });
 
 export const useChangelog = (node: string, { Package, Version }: Update): Live<string> =>
   useQuery({
     queryKey: ["changelog", node, Package, Version],
+    changedBy: NOTHING,
     queryFn: () => call("GET", `${nodePath(node)}/apt/changelog`, { name: Package, version: Version }),
     staleTime: Infinity,
   });

@@ -1,11 +1,11 @@
-/** The server's verdicts about the guests' protection. They have no events, so the page polls them. */
+/** The server's verdicts about the guests' protection. They also age without an event, so the page polls them. */
 
-import { useQuery } from "@tanstack/react-query";
 import type { Item, Row } from "./answers";
 import { call } from "./client";
 import { pollMs } from "./feed";
-import { outdate } from "./live";
+import { outdate, useQuery } from "./query";
 import { useFeed } from "./stream";
+import { on } from "./topics";
 
 const PATH = "/kvorum/cluster/protection";
 const RESULTS = "/kvorum/cluster/backup-results";
@@ -24,6 +24,7 @@ export type JobResult = Row<typeof RESULTS>;
 export const useVerdicts = (vmid?: number, intervalMs?: number) =>
   useQuery({
     queryKey: ["verdicts", vmid],
+    changedBy: [on.members, on.problems, on.time],
     queryFn: () => call("GET", PATH, { vmid }),
     refetchInterval: ({ state }) => intervalMs ?? ((state.data?.length ?? 0) > MANY ? MANY_POLL_MS : POLL_MS),
   });
@@ -32,6 +33,7 @@ export const useVerdicts = (vmid?: number, intervalMs?: number) =>
 export const useJobResults = (guests: number) =>
   useQuery({
     queryKey: ["verdicts", "jobs"],
+    changedBy: [on.members, on.problems, on.time],
     queryFn: () => call("GET", RESULTS),
     refetchInterval: guests > MANY ? MANY_POLL_MS : POLL_MS,
   });

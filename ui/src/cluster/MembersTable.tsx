@@ -12,7 +12,7 @@ import { Act } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { Table } from "../shell/Table";
 import { NodeStateText, StateText } from "../tree/icons";
-import { absenceOf, type Node } from "../tree/model";
+import { isLost, type Node } from "../tree/model";
 import { clockAhead, linkState, type LinkState } from "./linkStates";
 import { linkNumbers, type Member } from "./members";
 
@@ -26,9 +26,9 @@ interface Props {
 
 function MemberState({ member, nodes }: { member: Member; nodes: readonly Node[] }) {
   const t = useText();
-  const away = nodes.find((node) => node.name === member.name && absenceOf(node));
-  return away ? (
-    <NodeStateText node={away} />
+  const node = nodes.find(({ name }) => name === member.name);
+  return node ? (
+    <NodeStateText node={node} />
   ) : (
     <StateText state={member.state} text={t.state[member.state]} />
   );
@@ -38,6 +38,7 @@ export function MembersTable({ members, nodes, refused, onVotes, onRemove }: Pro
   const t = useText();
   const links = linkNumbers(members);
   const linkReports = useLinks().data ?? null;
+  const lost = nodes.filter(isLost).map(({ name }) => name);
   const local = members.find((member) => member.local)?.name ?? "";
   const removalRefusal = (member: Member): string | undefined => {
     if (member.local) return t.removal.isLocal;
@@ -77,7 +78,7 @@ export function MembersTable({ members, nodes, refused, onVotes, onRemove }: Pro
           {links.map((link) => (
             <td key={link} className="kv-mono">
               {member.addresses.get(link)}
-              <LinkNote state={linkState(linkReports, member.name, link)} />
+              <LinkNote state={linkState(linkReports, member.name, link, lost)} />
             </td>
           ))}
           <td className="kv-number kv-wide">

@@ -15,22 +15,32 @@ const answer: LinksAnswer = {
     { node: "a", to: "b", ahead_ms: 40, unsure_ms: 9, asked: 1 },
     { node: "b", to: "a", ahead_ms: -42, unsure_ms: 1, asked: 1 },
   ],
-  warnings: [],
+  warnings: [{ kind: "link-down", nodes: ["a", "b"], link: 1, sentence: "" }],
   silent: [],
 };
 
 test("a link shows the worst values that its two ends report", () => {
-  expect(linkState(answer, "a", 0)).toEqual({ down: [], latencyMs: 0.45, lossPercent: 12.5 });
+  expect(linkState(answer, "a", 0, [])).toEqual({ down: [], latencyMs: 0.45, lossPercent: 12.5 });
 });
 
 test("an unreachable node is named once, and working connections still count", () => {
-  expect(linkState(answer, "a", 1)).toEqual({ down: ["b"], latencyMs: undefined, lossPercent: undefined });
-  expect(linkState(answer, "b", 1)).toEqual({ down: ["a"], latencyMs: 2, lossPercent: undefined });
+  expect(linkState(answer, "a", 1, [])).toEqual({
+    down: ["b"],
+    latencyMs: undefined,
+    lossPercent: undefined,
+  });
+  expect(linkState(answer, "b", 1, [])).toEqual({ down: ["a"], latencyMs: 2, lossPercent: undefined });
+});
+
+test("a missing connection is a fault only with the server's warning, or if it leads to a lost node", () => {
+  const unwarned = { ...answer, warnings: [] };
+  expect(linkState(unwarned, "a", 1, [])).toBeUndefined();
+  expect(linkState(unwarned, "a", 1, ["b"])?.down).toEqual(["b"]);
 });
 
 test("a link or clock without a report has no state", () => {
-  expect(linkState(answer, "a", 2)).toBeUndefined();
-  expect(linkState(null, "a", 0)).toBeUndefined();
+  expect(linkState(answer, "a", 2, [])).toBeUndefined();
+  expect(linkState(null, "a", 0, [])).toBeUndefined();
   expect(clockAhead(null, "a", "b")).toBeUndefined();
 });
 

@@ -17,10 +17,25 @@ export interface LinkState {
 /**
  * Returns the state of one link of a node, from the reports of both ends.
  * Returns undefined if there is no report.
+ *
+ * A connection counts as down if the server warns of it, or if it leads to a `lost` node. It is also missing
+ * to a node that sleeps, joins or has just returned, but that is no fault.
  */
-export function linkState(answer: LinksAnswer | null, node: string, link: number): LinkState | undefined {
+export function linkState(
+  answer: LinksAnswer | null,
+  node: string,
+  link: number,
+  lost: readonly string[],
+): LinkState | undefined {
+  const warnings = (answer?.warnings ?? []).filter((each) => each.kind === "link-down" && each.link === link);
+  const isFault = (...ends: string[]) =>
+    ends.some((end) => lost.includes(end)) ||
+    warnings.some(({ nodes }) => ends.every((end) => nodes.includes(end)));
   const rows = (answer?.links ?? []).filter(
-    (row) => row.link === link && (row.node === node || row.to === node),
+    (row) =>
+      row.link === link &&
+      (row.node === node || row.to === node) &&
+      (row.connected || isFault(row.node, row.to)),
   );
   if (rows.length === 0) return undefined;
   const down = rows.filter((row) => !row.connected).map((row) => (row.node === node ? row.to : row.node));

@@ -13,7 +13,15 @@ import { useArmedNodes } from "../ha/status";
 import { useText } from "../i18n/text";
 import { Panel } from "../shell/parts";
 import type { Cluster } from "../tree/model";
-import { explainQuorum, lossesText, refusedEdits, quorumHealth, readQuorum, type Quorum } from "./quorum";
+import {
+  explainQuorum,
+  lossesText,
+  lostVoters,
+  refusedEdits,
+  quorumHealth,
+  readQuorum,
+  type Quorum,
+} from "./quorum";
 import { useShortWait } from "./shortWait";
 
 export function useCurrentQuorum(): Quorum {
@@ -31,10 +39,12 @@ interface Props {
 export function QuorumCard({ quorum, cluster }: Props) {
   const t = useText();
   const lossText = lossesText(quorum, t);
-  const [first, ...others] = explainQuorum(quorum, t);
+  const [first, ...others] = explainQuorum(quorum, t, cluster);
   const armed = useArmedNodes(cluster);
-  const isWaiting = useShortWait();
-  const rest = [...(lossText ? [lossText] : []), ...(isWaiting ? [] : others), ...refusedEdits(quorum, t)];
+  const wait = useShortWait();
+  const isPlanned =
+    quorum.quorate && quorum.present < quorum.expected && lostVoters(quorum, cluster).length === 0;
+  const rest = [...(lossText ? [lossText] : []), ...(wait ? [] : others), ...refusedEdits(quorum, t)];
   return (
     <Panel title={t.quorum.title} aside={<QuorumState quorum={quorum} />}>
       <div className="kv-quorum">
@@ -56,9 +66,11 @@ export function QuorumCard({ quorum, cluster }: Props) {
           </dl>
         </div>
         <div className="kv-sentences">
-          <p>{isWaiting ? t.quorum.countingText : first}</p>
-          {quorumHealth(quorum) !== "fine" && !isWaiting && (
-            <p className={armed.length > 0 ? "kv-bad" : undefined}>{withoutQuorumText(armed, t)}</p>
+          <p>{wait?.text ?? first}</p>
+          {quorumHealth(quorum) !== "fine" && !wait && (
+            <p className={armed.length > 0 && !isPlanned ? "kv-bad" : undefined}>
+              {withoutQuorumText(armed, t)}
+            </p>
           )}
           {rest.map((sentence) => (
             <p key={sentence} className="kv-quiet">
@@ -77,12 +89,13 @@ export function QuorumCard({ quorum, cluster }: Props) {
  */
 export function QuorumState({ quorum }: { quorum: Quorum }) {
   const t = useText();
-  const state = useShortWait() ? "counting" : quorumHealth(quorum);
+  const wait = useShortWait();
+  const state = wait ? "counting" : quorumHealth(quorum);
   const [icon, text] = {
     fine: [<CheckCircleIcon />, t.quorum.quorate],
     some: [<ExclamationTriangleIcon />, t.quorum.fragile.some],
     none: [<ExclamationTriangleIcon />, t.quorum.fragile.none],
-    counting: [<InProgressIcon />, t.quorum.counting],
+    counting: [<InProgressIcon />, wait?.title],
     lost: [<ExclamationCircleIcon />, t.quorum.lost],
   }[state];
   return (

@@ -7,7 +7,7 @@ import { bytes, percent } from "../i18n/units";
 import { usePossible } from "../problems/useProblems";
 import { Usage } from "../shell/parts";
 import { hrefOf, type Tab } from "../shell/route";
-import { absenceOf, shownState, type Cluster, type Node } from "../tree/model";
+import { shownNodeState, shownState, type Cluster } from "../tree/model";
 import { QuorumState, useCurrentQuorum } from "./QuorumCard";
 import { countedGuests, protectionOf, totalsOf, type Share } from "./totals";
 
@@ -19,10 +19,12 @@ export function TotalTiles({ cluster }: { cluster: Cluster }) {
   const { data, error } = useOverviewVerdicts();
   const safe = data && !error ? protectionOf(data) : undefined;
   const states = countedGuests(cluster).map(shownState);
-  const away = new Set(cluster.nodes.filter(absenceOf).map(({ name }) => name));
-  const isMissing = ({ name, state }: Node) => state !== "online" && !away.has(name);
+  const missing = cluster.nodes
+    .filter((node) => ["offline", "unknown"].includes(shownNodeState(node)))
+    .map(({ name }) => name);
+  // A guest that is new on a healthy node is unknown for a moment, too.
   const down = countedGuests(cluster).filter(
-    (guest) => shownState(guest) === "crashed" || (guest.state === "unknown" && !away.has(guest.node)),
+    (guest) => shownState(guest) === "crashed" || (guest.state === "unknown" && missing.includes(guest.node)),
   ).length;
   const stopped = states.filter((state) => state === "stopped").length;
   const ratio = ({ used, total }: Share) => t.totals.ratio(used, total);
@@ -48,7 +50,7 @@ export function TotalTiles({ cluster }: { cluster: Cluster }) {
         tab={cluster.name === undefined && possible.root ? "cluster" : "nodes"}
         figure={ratio(nodes)}
         word={t.totals.online}
-        severity={cluster.nodes.some(isMissing) ? "error" : undefined}
+        severity={missing.length > 0 ? "error" : undefined}
       >
         {cluster.name === undefined ? (
           possible.root && <span className="kv-link">{t.totals.formCluster}</span>

@@ -6,6 +6,8 @@
 import type { ClusterStatusRow, ConfiguredNode, LossChoice, QuorumAnswer } from "../api/types";
 import type { Dictionary } from "../i18n/en";
 import type { CautionFacts } from "../i18n/enCluster";
+import { absenceText } from "../node/absence";
+import { plannedStateOf, type Cluster } from "../tree/model";
 
 export interface Voter {
   name: string;
@@ -17,6 +19,8 @@ export interface Quorum {
   /** False on a node without a cluster. */
   clustered: boolean;
   quorate: boolean;
+  /** The joining and rebooting nodes, if the cluster lacks quorum only for lack of them. */
+  awaited: string[];
   voters: Voter[];
   present: number;
   expected: number;
@@ -46,6 +50,7 @@ export function readQuorum(
   return {
     clustered: clusterRow !== undefined,
     quorate: clusterRow ? Boolean(clusterRow.quorate) : true,
+    awaited: clusterRow?.["kvorum-awaits"] ?? [],
     voters,
     present,
     expected,
@@ -124,17 +129,27 @@ export function recoveryOptions(quorum: Quorum): Voter[][] {
   return [];
 }
 
+/** Returns the names of the voters that are missing against the plan. */
+export const lostVoters = ({ voters }: Quorum, cluster: Pick<Cluster, "nodes">): string[] =>
+  names(voters.filter(({ name, online }) => !online && plannedStateOf(cluster, name) === undefined));
+
 /** Returns the explanation in sentences, the most important one first. */
-export function explainQuorum(quorum: Quorum, t: Dictionary): string[] {
+export function explainQuorum(
+  quorum: Quorum,
+  t: Dictionary,
+  cluster: Pick<Cluster, "nodes"> = { nodes: [] },
+): string[] {
   if (!quorum.clustered) return [t.quorum.standalone];
   const votesText = t.quorum.votes(quorum.present, quorum.expected, quorum.needed);
   if (!quorum.quorate && quorum.present >= quorum.needed)
     return quorum.answer?.reason ? [votesText, t.quorum.held(quorum.answer.reason)] : [];
   if (!quorum.quorate) return [votesText, recoveryText(quorum, t)];
-  const offline = quorum.voters.filter((voter) => !voter.online).map((voter) => voter.name);
+  const offline = lostVoters(quorum, cluster);
+  const planned = quorum.voters.filter(({ name, online }) => !online && !offline.includes(name));
   return [
     toleranceText(quorum, t),
     ...(offline.length > 0 ? [t.quorum.offline(offline.join(", "))] : []),
+    ...planned.map(({ name }) => absenceText(cluster, name, t)),
     ...cautions(quorum, t),
   ];
 }

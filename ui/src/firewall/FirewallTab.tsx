@@ -1,6 +1,5 @@
 /** The firewall's tabs of the datacenter, of a node and of a guest. */
 
-import { useQueries } from "@tanstack/react-query";
 import {
   CLUSTER,
   guestPlace,
@@ -12,6 +11,7 @@ import {
   useOptions,
   type Options,
 } from "../api/firewall";
+import { useQueries } from "../api/query";
 import { useRights } from "../api/rights";
 import { useFirewallText } from "../i18n/firewall";
 import { useChangeRefusal } from "../shell/ListPanel";

@@ -4,9 +4,10 @@ import { useState, type ReactNode } from "react";
 import { Alert, Button } from "@patternfly/react-core";
 import { mayAskAddresses, tellsAddresses, useAddresses } from "../api/addresses";
 import { useHistory, type TaskScope } from "../api/history";
-import { prefetchGuest, useGuestConfig, useGuestStatus, type Live } from "../api/live";
+import { prefetchGuest, useGuestConfig, useGuestStatus } from "../api/live";
 import { useNetworks } from "../api/networks";
 import { guestPath } from "../api/paths";
+import { type Live } from "../api/query";
 import { useRights } from "../api/rights";
 import type { GuestConfig, GuestStatus } from "../api/types";
 import { Picture } from "../console/Picture";
@@ -18,6 +19,7 @@ import { useCheckText } from "../i18n/check";
 import { useLanguage, useText, WordsFor } from "../i18n/text";
 import { duration, moment } from "../i18n/units";
 import { addressesIn, networkNamesOf } from "../networks/model";
+import { guestsNodeText } from "../node/absence";
 import { ProblemsOf } from "../problems/ProblemsPanel";
 import { useAfterPaint } from "../shell/afterPaint";
 import { laterView } from "../shell/later";
@@ -226,7 +228,7 @@ function Summary({ guest, cluster, status, config, scope }: SummaryProps) {
         <Panel title={t.guest.configuration}>
           {config.data && <Devices config={config.data} />}
           {isOffline(cluster, guest.node) ? (
-            <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
+            <p className="kv-quiet">{guestsNodeText(cluster, guest.node, t)}</p>
           ) : (
             config.error && <p className="kv-quiet">{config.error.message}</p>
           )}

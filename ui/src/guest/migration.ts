@@ -4,7 +4,7 @@ import type { HaRule } from "../api/ha";
 import type { GuestConfig, MigrationCheck } from "../api/types";
 import { byPriority, splitList } from "../ha/model";
 import type { Dictionary } from "../i18n/en";
-import { sidOf, type Guest, type Node } from "../tree/model";
+import { isInMaintenance, plannedState, shownNodeState, sidOf, type Guest, type Node } from "../tree/model";
 import { printProperties, readProperties } from "./properties";
 
 export interface Target {
@@ -30,6 +30,7 @@ export function targetsFor(
   rules: readonly HaRule[] = [],
 ): Target[] {
   const initialFreeMemory = new Map(initialNodes.map((node) => [node.name, freeMemory(node)]));
+  const resting = nodes.filter(isInMaintenance).map(({ name }) => name);
   return nodes
     .filter((node) => node.name !== guest.node)
     .map((node) => {
@@ -43,13 +44,14 @@ export function targetsFor(
     .sort(
       (a, b) =>
         Number(a.obstacle !== undefined) - Number(b.obstacle !== undefined) ||
+        Number(resting.includes(a.name)) - Number(resting.includes(b.name)) ||
         (initialFreeMemory.get(b.name) ?? 0) - (initialFreeMemory.get(a.name) ?? 0) ||
         a.name.localeCompare(b.name),
     );
 }
 
 function obstacleAt(node: Node, check: MigrationCheck | null | undefined, t: Dictionary): string | undefined {
-  if (node.state !== "online") return t.migrate.isOffline;
+  if (node.state !== "online" || plannedState(node)) return t.state[shownNodeState(node)];
   const refusal = check?.not_allowed_nodes?.[node.name];
   if (refusal) {
     const storages = refusal.unavailable_storages;

@@ -7,6 +7,7 @@ import { useRights, type May } from "../api/rights";
 import type { DeviceKind } from "../hardware/model";
 import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
+import { guestsNodeText } from "../node/absence";
 import { isOffline, type Cluster, type Guest } from "../tree/model";
 
 /**
@@ -24,7 +25,7 @@ export function refusalOf({ vmid, node }: Guest, cluster: Cluster, may: May, t: 
     if (!cluster.quorate) return t.quorum.actionRefused;
     // Sys.* privileges are checked on the path /.
     const path = privileges[0]?.startsWith("Sys.") ? "/" : `/vms/${vmid}`;
-    if (path !== "/" && isOffline(cluster, node)) return t.outage.offline(node);
+    if (path !== "/" && isOffline(cluster, node)) return guestsNodeText(cluster, node, t);
     return may(path, ...privileges) ? undefined : t.rights.lacks(privileges[0] ?? "");
   };
 }

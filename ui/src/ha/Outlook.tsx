@@ -10,7 +10,7 @@ import { useText } from "../i18n/text";
 import { SyncLine, useSyncJobs } from "../replication/sync";
 import { Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
-import { absenceOf, isOffline, labelsOf, type Cluster, type Guest } from "../tree/model";
+import { isOffline, plannedStateOf, labelsOf, type Cluster, type Guest } from "../tree/model";
 import {
   fatesOf,
   outcomeText,
@@ -58,7 +58,7 @@ export function OutlookTable({ cluster }: { cluster: Cluster }) {
                 <th scope="row">
                   <a href={hrefOf({ view: "node", node: row.node })}>{row.node}</a>
                 </th>
-                {cluster.nodes.some((node) => node.name === row.node && absenceOf(node)) ? (
+                {plannedStateOf(cluster, row.node) ? (
                   <td colSpan={2} className="kv-quiet">
                     {t.sleep.planned}
                   </td>

@@ -10,6 +10,7 @@ export const deNode: Shape<typeof enNode> = {
       reboot: "Neu starten",
       shutdown: "Herunterfahren",
       sleep: "Schlafen legen",
+      leaveOff: "Absichtlich aus",
       wake: "Wecken",
     },
     titles: {
@@ -18,6 +19,7 @@ export const deNode: Shape<typeof enNode> = {
       reboot: (node) => `Knoten ${node} neu starten?`,
       shutdown: (node) => `Knoten ${node} herunterfahren?`,
       sleep: (node) => `Knoten ${node} schlafen legen?`,
+      leaveOff: (node) => `Ist ${node} absichtlich aus?`,
       wake: (node) => `Knoten ${node} wecken?`,
     },
     texts: {
@@ -27,6 +29,8 @@ export const deNode: Shape<typeof enNode> = {
       reboot: "Nach dem Neustart startet der Knoten die Gäste, die mit ihm starten sollen.",
       shutdown: "Der Knoten gilt dann als absichtlich aus, bis Sie ihn wieder einschalten.",
       sleep: "Der Knoten schaltet sich aus und löst währenddessen keinen Alarm aus.",
+      leaveOff:
+        "Der Knoten löst dann keinen Alarm aus, bis er wieder eingeschaltet ist. HA übernimmt seine Gäste trotzdem.",
       wake: "Das sendet ein Wake-on-LAN-Paket. Der Knoten bleibt dann an, bis Sie ihn wieder schlafen legen.",
     },
     begin: "Wartung beginnen",
@@ -66,11 +70,14 @@ export const deNode: Shape<typeof enNode> = {
     secondVoteHint: (node) => `Nur so arbeitet der Cluster ohne ${node} weiter.`,
     notes: "Solange der Knoten aus ist",
     planned: "planmäßig aus",
-    banners: {
-      reboot: (node) => `${node} startet neu`,
-      off: (node) => `${node} ist absichtlich aus`,
-      sleep: (node, until) => `${node} schläft bis ${until}`,
+    sentences: {
+      joining: (node) => `${node} tritt dem Cluster bei.`,
+      rebooting: (node) => `${node} startet neu.`,
+      off: (node) => `${node} ist absichtlich aus.`,
+      asleep: (node) => `${node} schläft.`,
+      returning: (node) => `${node} ist zurück und startet seine Dienste.`,
     },
+    until: (node, time) => `${node} schläft bis ${time}.`,
     remarks: {
       "guests-run":
         "Auf {node} läuft noch {guests}. Verschieben Sie die Gäste, oder fahren Sie sie herunter.",

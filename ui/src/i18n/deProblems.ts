@@ -138,6 +138,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "disk-pool-degraded":
       "Der ZFS-Pool {pool} auf Knoten {node} ist {state}.|Führen Sie „zpool status {pool}“ auf {node} aus, und tauschen Sie den genannten Datenträger.",
     "node-away": "Knoten {node} startet neu.|Das erledigt sich von selbst.",
+    "node-away/join": "Knoten {node} tritt dem Cluster bei.|Das erledigt sich von selbst.",
     "node-away/off":
       "Knoten {node} ist absichtlich aus.|Wenn Sie ihn jetzt brauchen, schalten Sie ihn ein, oder klicken Sie auf „Wecken“.",
     "node-away/sleep":
@@ -531,6 +532,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Fällt Knoten {node} aus, kann HA {guest} nicht starten: Das Replikat ist älter, als HA es verwenden darf.|Replizieren Sie den Gast öfter, oder erhöhen Sie die Altersgrenze.",
     "ha-unprotected/apart":
       "Fällt Knoten {node} aus, kann HA {guest} nicht starten: Eine Regel trennt den Gast von Gästen auf den anderen Knoten.|Lockern Sie die Regel, oder fügen Sie einen Knoten hinzu.",
+    "read-only/planned":
+      "Knoten {node} kann nichts ändern und keine Gäste starten, bis {awaits} da ist.|Das erledigt sich von selbst.",
     "read-only/new-vote":
       "Knoten {node} kann nichts ändern und keine Gäste starten, bis ein weiterer Knoten zurück ist.|Starten Sie die fehlenden Knoten. Die Ansicht Cluster nennt sie.",
   },

@@ -8,6 +8,7 @@ export const enNode = {
       reboot: "Reboot",
       shutdown: "Shutdown",
       sleep: "Sleep",
+      leaveOff: "Off on purpose",
       wake: "Wake",
     },
     titles: {
@@ -16,6 +17,7 @@ export const enNode = {
       reboot: (node: string) => `Reboot node ${node}?`,
       shutdown: (node: string) => `Shut down node ${node}?`,
       sleep: (node: string) => `Let node ${node} sleep?`,
+      leaveOff: (node: string) => `Is ${node} off on purpose?`,
       wake: (node: string) => `Wake node ${node}?`,
     },
     texts: {
@@ -25,6 +27,7 @@ export const enNode = {
       reboot: "After the reboot, the node starts the guests that are set to start with it.",
       shutdown: "The node then counts as off on purpose, until you switch it on again.",
       sleep: "The node switches itself off, and raises no alarm meanwhile.",
+      leaveOff: "The node then raises no alarm until it is switched on again. HA still recovers its guests.",
       wake: "This sends a wake-on-LAN packet. The node then stays on until you let it sleep again.",
     },
     begin: "Begin maintenance",
@@ -63,11 +66,14 @@ export const enNode = {
     secondVoteHint: (node: string) => `The cluster needs that to work without ${node}.`,
     notes: "While the node is off",
     planned: "off as planned",
-    banners: {
-      reboot: (node: string) => `${node} is rebooting`,
-      off: (node: string) => `${node} is off on purpose`,
-      sleep: (node: string, until: string) => `${node} sleeps until ${until}`,
+    sentences: {
+      joining: (node: string) => `${node} is joining the cluster.`,
+      rebooting: (node: string) => `${node} is rebooting.`,
+      off: (node: string) => `${node} is off on purpose.`,
+      asleep: (node: string) => `${node} is asleep.`,
+      returning: (node: string) => `${node} is back, and starts its services.`,
     },
+    until: (node: string, time: string) => `${node} sleeps until ${time}.`,
     remarks: {
       "guests-run": "{node} still runs {guests}. Move its guests to another node, or shut them down.",
       "sync-target": "{node} is the target of synchronous replication ({jobs}). Make it asynchronous first.",

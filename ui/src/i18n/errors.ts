@@ -1,7 +1,7 @@
 /** The texts of errors. They load with the first error that has a code, not with the login page. */
 
 import type { Cause } from "../api/client";
-import { liveData } from "../api/live";
+import { liveData } from "../api/query";
 import type { Resource } from "../api/types";
 import { deErrors } from "./deErrors";
 import { enErrors } from "./enErrors";

@@ -4,7 +4,8 @@ import { useState, type ReactNode } from "react";
 import { Alert } from "@patternfly/react-core";
 import { useText } from "../i18n/text";
 import { plain, SelectField } from "../shell/fields";
-import type { Node } from "../tree/model";
+import { isLost, type Node } from "../tree/model";
+import { absenceText } from "./absence";
 
 export function ForNode({
   nodes,
@@ -26,7 +27,11 @@ export function ForNode({
         </div>
       )}
       {node.state === "offline" ? (
-        <Alert isInline variant="warning" title={t.outage.title(node.name, 1)} />
+        <Alert
+          isInline
+          variant={isLost(node) ? "warning" : "info"}
+          title={absenceText({ nodes: [node] }, node.name, t)}
+        />
       ) : (
         children(node.name)
       )}

@@ -5,7 +5,7 @@ import { useRights } from "../api/rights";
 import { useText } from "../i18n/text";
 import { usePossible } from "../problems/useProblems";
 import { laterDialog } from "../shell/later";
-import { absenceOf, isInMaintenance, type Cluster, type Node } from "../tree/model";
+import { isInMaintenance, isLost, type Cluster, type Node } from "../tree/model";
 import { nodeRefusal, type NodeAction } from "./refusal";
 
 const NodeDialog = laterDialog(async () => (await import("./NodeDialog")).NodeDialog);
@@ -45,8 +45,8 @@ export function useNodeChoices(
   const maintenance: NodeAction[] = hasPeers
     ? [isInMaintenance(node) ? "endMaintenance" : "maintenance"]
     : [];
-  const isOff = node.state === "offline" && ["off", "sleep"].includes(absenceOf(node) ?? "");
-  const sleep: NodeAction[] = hasPeers ? [isOff ? "wake" : "sleep"] : [];
+  const whenOffline: NodeAction[] = isLost(node) ? ["wake", "leaveOff"] : ["wake"];
+  const sleep: NodeAction[] = !hasPeers ? [] : node.state === "offline" ? whenOffline : ["sleep"];
   return [...maintenance, ...sleep, "reboot" as const, "shutdown" as const].map((action) => ({
     action,
     refused: !root ? t.power.needsRoot : nodeRefusal(node, action, cluster, may, t),

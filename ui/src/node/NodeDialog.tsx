@@ -1,13 +1,13 @@
 /** Says what a reboot, a shutdown or a maintenance means for quorum and guests, and asks for confirmation. */
 
-import { useEffect, useRef } from "react";
+import { useEffect, useRef, useState } from "react";
 import { Alert } from "@patternfly/react-core";
 import { powerNode } from "../api/actions";
 import { call } from "../api/client";
 import { succeeds } from "../api/containers";
 import { setMaintenance, useHaStatus, useOutlook } from "../api/ha";
 import { useRights } from "../api/rights";
-import { wakeNode } from "../api/sleep";
+import { leaveOff, wakeNode } from "../api/sleep";
 import { EnableHa } from "../ha/EnableHa";
 import { readHa, withoutQuorumText } from "../ha/model";
 import { useArmedNodes } from "../ha/status";
@@ -15,6 +15,7 @@ import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
 import { Facts } from "../shell/parts";
+import { useTaskFocus } from "../tasks/focus";
 import { readUpid } from "../tasks/model";
 import { isInMaintenance, isVm, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
 import { useEvacuation } from "./useEvacuation";
@@ -33,6 +34,7 @@ interface Props {
 export function NodeDialog({ action, ...props }: Props) {
   if (action === "sleep") return <SleepDialog {...props} />;
   if (action === "wake") return <WakeDialog {...props} />;
+  if (action === "leaveOff") return <LeaveOffDialog {...props} />;
   return action === "reboot" || action === "shutdown" ? (
     <PowerDialog {...props} action={action} />
   ) : (
@@ -59,9 +61,10 @@ function PowerDialog({ node, action, cluster, onClose }: Props & { action: "rebo
   const endsQuorum = hasPeers && cluster.quorate && outlook !== undefined && !outlook.quorate;
   const haOutcome = hasPeers && outlook?.quorate ? t.ha.outlook.then[outlook[action]] : undefined;
   const [underHa, outsideHa] = runningOn(node);
-  const isLeftToHa = outlook?.[action] === "move";
+  // Without quorum, a guest under HA could not run on the other nodes either. The other guests can.
+  const isLeftToHa = outlook?.[action] === "move" || !outlook?.quorate;
   const evacuation = useEvacuation(
-    hasPeers && outlook?.quorate ? [...(isLeftToHa ? [] : underHa), ...outsideHa] : [],
+    hasPeers && cluster.quorate && outlook ? [...(isLeftToHa ? [] : underHa), ...outsideHa] : [],
     cluster.nodes.filter((other) => !isInMaintenance(other)),
     t.power.moveFirst,
     true,
@@ -71,7 +74,9 @@ function PowerDialog({ node, action, cluster, onClose }: Props & { action: "rebo
     named(guests.filter(({ vmid }) => !moving.some((guest) => guest.vmid === vmid)));
   const [managed, others] = [staying(underHa), staying(outsideHa)];
   const isOpen = useIsMounted();
+  const [hasMoves, setHasMoves] = useState(false);
   const submit = async () => {
+    setHasMoves(moving.length > 0);
     const upids = await evacuation.start();
     await Promise.all(upids.map((upid) => succeeds(readUpid(upid)?.node ?? "", upid, isOpen)));
     const rows = upids.length > 0 ? await call("GET", "/cluster/resources", { type: "vm" }) : [];
@@ -105,7 +110,7 @@ function PowerDialog({ node, action, cluster, onClose }: Props & { action: "rebo
           [t.ha.resources, managed && haOutcome && `${managed} (${haOutcome})`],
         ]}
       />
-      {state.working && moving.length > 0 ? <p role="status">{t.power.waitsForMoves}</p> : evacuation.form}
+      {state.working && hasMoves ? <p role="status">{t.power.waitsForMoves}</p> : evacuation.form}
       <p>
         {t.power.texts[action]} {node.local && t.power.local}
       </p>
@@ -137,6 +142,23 @@ function WakeDialog({ node, onClose }: Pick<Props, "node" | "onClose">) {
       onClose={onClose}
     >
       <p>{t.power.texts.wake}</p>
+    </Dialog>
+  );
+}
+
+function LeaveOffDialog({ node, onClose }: Pick<Props, "node" | "onClose">) {
+  const t = useText();
+  const { attempt, ...state } = useAttempt();
+  const { follow } = useTaskFocus();
+  return (
+    <Dialog
+      title={t.power.titles.leaveOff(node.name)}
+      attempt={state}
+      submit={t.power.names.leaveOff}
+      onSubmit={() => void attempt(() => leaveOff(node.name).then(follow).then(onClose))}
+      onClose={onClose}
+    >
+      <p>{t.power.texts.leaveOff}</p>
     </Dialog>
   );
 }

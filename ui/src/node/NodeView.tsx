@@ -21,7 +21,7 @@ import { TasksPanel } from "../tasks/TasksPanel";
 import { NodeIcon, NodeStateText, StateText } from "../tree/icons";
 import { useBeginNodeAction, useNodeChoices } from "./NodeActions";
 import { StoragesTable } from "./StoragesTable";
-import { absenceOf, isInMaintenance, isLost, type Cluster, type Node } from "../tree/model";
+import { isInMaintenance, isLost, shownNodeState, type Cluster, type Node } from "../tree/model";
 
 const DisksTab = laterView(async () => (await import("../disks/DisksTab")).DisksTab);
 const NetworkTab = laterView(async () => (await import("../network/NetworkTab")).default);
@@ -63,12 +63,10 @@ export function NodeView({
         <h1>
           <NodeIcon node={node} /> {node.name}
         </h1>
-        {absenceOf(node) ? (
-          <NodeStateText node={node} />
-        ) : (
-          <StateText state={node.state} text={t.state[node.state]} />
+        <NodeStateText node={node} />
+        {isInMaintenance(node) && shownNodeState(node) !== "maintenance" && (
+          <StateText state="maintenance" text={t.state.maintenance} />
         )}
-        {isInMaintenance(node) && <StateText state="maintenance" text={t.state.maintenance} />}
         <div className="kv-actions" role="toolbar" aria-label={t.guest.actions}>
           {choices.map(({ action, refused }) => (
             <Act

@@ -5,7 +5,7 @@ import { localDisks, targetsFor } from "../guest/migration";
 import type { Dictionary } from "../i18n/en";
 import { findingText } from "../guest/fitText";
 import type { Language } from "../i18n/text";
-import type { Guest, Node } from "../tree/model";
+import { isMoving, type Guest, type Node } from "../tree/model";
 
 /** A guest with the answer of its migration's check, or with the reason why it can't be asked or moved. */
 export interface Checked {
@@ -43,6 +43,7 @@ export function planEvacuation(guests: readonly Checked[], nodes: Node[], t: Dic
     });
     const stay = (reason: string) => stays.push({ guest, reason });
     if (refused !== undefined) stay(refused);
+    else if (isMoving(guest)) continue;
     else if (guest.lock) stay(t.state.locked(guest.lock));
     else if (devices.length > 0) stay(t.migrate.localResources(devices.join(", ")));
     else if (best === undefined) stay(obstacles[0] ?? t.power.noTarget);

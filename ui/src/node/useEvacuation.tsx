@@ -1,11 +1,12 @@
 /** The part of a node's dialogs that offers to move its running guests. */
 
 import { useState } from "react";
-import { useQueries } from "@tanstack/react-query";
 import { actOnMany } from "../api/actions";
 import { call } from "../api/client";
 import { guestPath } from "../api/paths";
+import { useQueries } from "../api/query";
 import { useRights } from "../api/rights";
+import { ONE_LOOK } from "../api/topics";
 import { useLanguage } from "../i18n/text";
 import { CheckField } from "../shell/fields";
 import { useTaskFocus } from "../tasks/focus";
@@ -33,6 +34,7 @@ export function useEvacuation(
   const checks = useQueries({
     queries: guests.map((guest) => ({
       queryKey: ["evacuation", guest.vmid, guest.node],
+      changedBy: ONE_LOOK,
       queryFn: () => call("GET", `${guestPath(guest)}/migrate`),
       enabled: mayMove(guest),
       staleTime: "static" as const,

@@ -21,14 +21,14 @@ export function ProblemsPanel({ cluster }: { cluster: Cluster }) {
   const mayCheck = useRights()("/", "Sys.Audit");
   const { failure, working, attempt } = useAttempt();
   const count = urgent(causes).length;
-  const isWaiting = useShortWait();
-  const worst = cluster.quorate || isWaiting ? worstOf(urgent(causes)) : "error";
-  const isCalm = isKnown && !isWaiting && !silent && worst === undefined;
+  const wait = useShortWait();
+  const worst = cluster.quorate || wait ? worstOf(urgent(causes)) : "error";
+  const isCalm = isKnown && !wait && !silent && worst === undefined;
   const isWell = isCalm && causes.every(isAdvice);
   const verdict = () => {
-    if (!cluster.quorate && !isWaiting) return t.problems.readOnly;
+    if (!cluster.quorate && !wait) return t.problems.readOnly;
     if (count > 0) return t.problems.count(count);
-    if (isWaiting) return t.quorum.counting;
+    if (wait) return wait.title;
     if (isWell) return t.problems.none;
     if (isCalm) return t.problems.onlyKnown;
     return isPending ? t.loading : t.problems.unknown;

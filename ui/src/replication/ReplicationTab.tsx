@@ -23,6 +23,7 @@ import type { Refusal } from "../guest/refusal";
 import { cautionsAt } from "../guest/fitText";
 import { useLanguage, useText } from "../i18n/text";
 import { duration } from "../i18n/units";
+import { guestsNodeText } from "../node/absence";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField, toOptions } from "../shell/fields";
 import { Failure, Field, useAttempt } from "../shell/form";
@@ -72,7 +73,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   if (isOffline(cluster, guest.node))
     return (
       <Panel title={t.tab.replication}>
-        <p className="kv-quiet">{t.outage.offline(guest.node)}</p>
+        <p className="kv-quiet">{guestsNodeText(cluster, guest.node, t)}</p>
         <KeptReplicas guest={guest} cluster={cluster} />
       </Panel>
     );

@@ -30,7 +30,7 @@ export function PlanTable({
               <th scope="row">{skipped ? node : `${index + 1}. ${node}`}</th>
               <td>{isUnknown ? t.state.unknown : updates}</td>
               <td>{r.reboot[reboot]}</td>
-              <td className={quorate ? "kv-wide" : "kv-wide kv-bad"}>
+              <td className={quorate || skipped ? "kv-wide" : "kv-wide kv-bad"}>
                 {!skipped && (quorate ? r.holds : r.lost)}
               </td>
               <td>

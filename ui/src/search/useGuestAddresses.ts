@@ -2,9 +2,11 @@
 
 import { useEffect, useEffectEvent, useState } from "react";
 import { askAddresses, mayAskAddresses, tellsAddresses } from "../api/addresses";
-import { liveData, readConfig } from "../api/live";
+import { readConfig } from "../api/live";
 import { guestPath } from "../api/paths";
+import { readQuery } from "../api/query";
 import type { May } from "../api/rights";
+import { on } from "../api/topics";
 import type { Guest } from "../tree/model";
 
 /** A browser has six connections to a host, and the rest of the page needs some. */
@@ -39,7 +41,12 @@ export function useGuestAddresses(guests: readonly Guest[], may: May, isWanted: 
 async function addressesOf(guest: Guest, may: May): Promise<string[]> {
   const { node, vmid, state } = guest;
   const cached = <T>(key: string, queryFn: () => Promise<T>) =>
-    liveData.query({ queryKey: [key, vmid, node], queryFn, staleTime: KEEP_MS }).catch(() => undefined);
+    readQuery({
+      queryKey: [key, vmid, node],
+      changedBy: [on.guestFile(vmid), on.guestState(vmid)],
+      queryFn,
+      staleTime: KEEP_MS,
+    }).catch(() => undefined);
   const config = (await cached("config", () => readConfig(guestPath(guest)))) ?? {};
   const configured = Object.entries(config)
     .filter(([key]) => /^(net|ipconfig)\d+$/.test(key))

@@ -37,7 +37,7 @@ export function Banners({ cluster, silent, failure, status }: Props) {
   const configuredNodes = useConfiguredNodes();
   const quorumAnswer = useQuorum();
   const quorum = readQuorum(status ?? [], configuredNodes.data ?? [], quorumAnswer.data ?? null);
-  const isWaiting = useShortWait();
+  const wait = useShortWait();
   const buffered = useFeed(isBuffered);
   const armed = useArmedNodes(cluster);
   const session = useSession();
@@ -53,12 +53,12 @@ export function Banners({ cluster, silent, failure, status }: Props) {
           {t.held.text}
         </Alert>
       )}
-      {isWaiting && (
-        <Alert isInline variant="info" title={t.quorum.counting}>
-          {t.quorum.countingText}
+      {wait && (
+        <Alert isInline variant="info" title={wait.title}>
+          {wait.text} {quorum.awaited.length > 0 && armed.length > 0 && withoutQuorumText(armed, t)}
         </Alert>
       )}
-      {status && !quorum.quorate && !isWaiting && (
+      {status && !quorum.quorate && !wait && (
         <Alert isInline variant="danger" title={t.quorum.banner}>
           {[withoutQuorumText(armed, t), t.quorum.bannerWhy, ...explainQuorum(quorum, t)].join(" ")}
           {mayRescue && lacksNodes && (

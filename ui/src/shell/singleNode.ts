@@ -2,6 +2,7 @@
 
 import { createContext, useContext, useMemo } from "react";
 import { useLive } from "../api/live";
+import { on } from "../api/topics";
 import { usesHa } from "../ha/model";
 import { usePossible } from "../problems/useProblems";
 import { hasPeers, type Cluster } from "../tree/model";
@@ -29,10 +30,25 @@ export const useHiddenTabs = (): HiddenTabs => useContext(HiddenTabsContext);
 export function useUnusedTabs(cluster: Cluster): HiddenTabs {
   const isSingle = cluster.nodes.length > 0 && !hasPeers(cluster);
   const options = { missing: null, enabled: isSingle };
-  const rules = useLive(["ha", "rules in use"], "/cluster/ha/rules", options);
-  const resources = useLive(["ha", "resources in use"], "/cluster/ha/resources", options);
-  const jobs = useLive(["replication", "jobs in use"], "/cluster/replication", options);
-  const copies = useLive(["replication", "copies in use"], "/kvorum/orphaned-copies", options);
+  const rules = useLive(["ha", "rules in use"], "/cluster/ha/rules", [on.file("ha/rules.cfg")], options);
+  const resources = useLive(
+    ["ha", "resources in use"],
+    "/cluster/ha/resources",
+    [on.file("ha/resources.cfg")],
+    options,
+  );
+  const jobs = useLive(
+    ["replication", "jobs in use"],
+    "/cluster/replication",
+    [on.file("replication.cfg")],
+    options,
+  );
+  const copies = useLive(
+    ["replication", "copies in use"],
+    "/kvorum/orphaned-copies",
+    [on.file("replication.cfg"), on.taskEnd],
+    options,
+  );
   // A request fails if its file can't be read. The tab then shows the reason.
   const areEmpty = (...lists: { data?: unknown[] | null; isError: boolean }[]) =>
     lists.every(({ data, isError }) => !isError && !data?.length);

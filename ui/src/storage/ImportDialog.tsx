@@ -1,9 +1,10 @@
 /** Creates a VM from an OVA or OVF file on a storage. */
 
 import { Alert } from "@patternfly/react-core";
-import { useQuery } from "@tanstack/react-query";
 import { createGuest, nextId, useStorages } from "../api/guest";
+import { useQuery } from "../api/query";
 import { useAppliance } from "../api/storage";
+import { ONE_LOOK } from "../api/topics";
 import { useDefaultFormat } from "../hardware/defaultFormat";
 import { storagesFor } from "../hardware/disk";
 import { useAdminText } from "../i18n/admin";
@@ -31,7 +32,8 @@ export function ImportDialog({ node, storage, volid, onClose }: Props) {
   const { imports } = useAdminText();
   const { follow } = useTaskFocus();
   const { data: appliance, error } = useAppliance(node, storage, volid);
-  const freeId = useQuery({ queryKey: ["next id"], queryFn: nextId, gcTime: 0 }).data ?? "";
+  const freeId =
+    useQuery({ queryKey: ["next id"], changedBy: ONE_LOOK, queryFn: nextId, gcTime: 0 }).data ?? "";
   const listed = useStorages(node).data;
   const storages = storagesFor(listed, "images");
   const bridges = useBridgeChoice(node);

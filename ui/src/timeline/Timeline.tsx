@@ -11,6 +11,7 @@ import { useProtectionText } from "../i18n/protection";
 import { useLanguage } from "../i18n/text";
 import { useTimelineText } from "../i18n/timeline";
 import { bytes, dateAndTime, moment } from "../i18n/units";
+import { guestsNodeText } from "../node/absence";
 import { missingDisks } from "../replication/copyModel";
 import { Failure, useAttempt } from "../shell/form";
 import { Loading } from "../shell/Loading";
@@ -217,7 +218,7 @@ function useActions({ vmid, guest, cluster }: Props, open: (choice: Choice) => v
   const refusal = (action: Action, entry: Entry) => {
     if (!cluster.quorate && action !== "files") return t.quorum.actionRefused;
     const needsHome = entry.snapshot !== undefined || (entry.kind === "backup" && action === "go-back");
-    if (guest && needsHome && isOffline(cluster, guest.node)) return t.outage.offline(guest.node);
+    if (guest && needsHome && isOffline(cluster, guest.node)) return guestsNodeText(cluster, guest.node, t);
     const privilege = lacking(action, entry, (...any) => may(`/vms/${vmid}`, ...any));
     return privilege && t.rights.lacks(privilege);
   };

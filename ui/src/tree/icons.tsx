@@ -13,6 +13,7 @@ import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
 import {
   isHibernated,
+  isMoving,
   isPausedByHa,
   isVm,
   shownNodeState,
@@ -71,6 +72,7 @@ export function StorageIcon({ storage }: { storage: Storage }) {
  */
 export function guestState(guest: Guest, t: Dictionary, backedUp?: number): string {
   if (guest.state === "starting") return t.outage.starting(guest.node);
+  if (isMoving(guest)) return t.state.moving;
   if (isPausedByHa(guest)) return t.state.pausedByHa;
   if (isHibernated(guest)) return t.state.hibernated;
   if (guest.lock === "backup") {

@@ -52,8 +52,14 @@ export const hasCrashed = (guest: Pick<Guest, "state" | "resource">): boolean =>
   guest.state === "stopped" && guest.resource["kvorum-crashed"] !== undefined;
 
 /** Returns the state that the page shows for a guest. Its actions go by `state` alone. */
-export const shownState = (guest: Pick<Guest, "state" | "resource">): GuestState | "crashed" =>
-  hasCrashed(guest) ? "crashed" : guest.state;
+export function shownState(guest: Pick<Guest, "state" | "resource">): GuestState | "crashed" | "moving" {
+  if (isMoving(guest)) return "moving";
+  return hasCrashed(guest) ? "crashed" : guest.state;
+}
+
+/** A node that fails during a migration leaves its last report behind, which then says nothing. */
+export const isMoving = ({ state, resource }: Pick<Guest, "state" | "resource">): boolean =>
+  Boolean(resource["kvorum-moving"]) && (state !== "unknown" || resource.status === "unknown");
 
 export interface Node {
   name: string;
@@ -68,21 +74,27 @@ export interface Node {
 export const isInMaintenance = ({ resource }: Pick<Node, "resource">): boolean =>
   Boolean(resource?.["kvorum-maintenance"]);
 
-/** Returns why a node is off as planned, or about to be. */
-export const absenceOf = ({ resource }: Pick<Node, "resource">) => resource?.["kvorum-away"];
+export type ShownNodeState = NonNullable<Resource["kvorum-state"]>;
+
+/** Returns the server's word for what a node does. The node's actions go by `state` alone. */
+export const shownNodeState = ({ resource, state }: Pick<Node, "state" | "resource">): ShownNodeState =>
+  resource?.["kvorum-state"] ?? state;
+
+const PLANNED = ["joining", "rebooting", "off", "asleep", "returning"] as const;
+export type PlannedState = (typeof PLANNED)[number];
+
+/** Returns the planned change that a node is in, if any. */
+export const plannedState = (node: Pick<Node, "state" | "resource">): PlannedState | undefined =>
+  PLANNED.find((state) => state === shownNodeState(node));
+
+/** Like `plannedState`, by the node's name. */
+export function plannedStateOf({ nodes }: Pick<Cluster, "nodes">, name: string): PlannedState | undefined {
+  const node = nodes.find((each) => each.name === name);
+  return node && plannedState(node);
+}
 
 /** Returns whether a node is offline against the plan. */
-export const isLost = (node: Pick<Node, "state" | "resource">): boolean =>
-  node.state === "offline" && absenceOf(node) === undefined;
-
-const AWAY = { reboot: "rebooting", off: "off", sleep: "asleep" } as const;
-
-/** Returns the state that the page shows for a node. Its actions go by `state` alone. */
-export function shownNodeState(node: Pick<Node, "state" | "resource">) {
-  const absence = absenceOf(node);
-  if (absence !== undefined) return AWAY[absence];
-  return node.state === "online" && isInMaintenance(node) ? "maintenance" : node.state;
-}
+export const isLost = (node: Pick<Node, "state" | "resource">): boolean => shownNodeState(node) === "offline";
 
 export interface Storage {
   name: string;

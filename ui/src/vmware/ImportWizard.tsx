@@ -2,9 +2,10 @@
 
 import { useRef, useState } from "react";
 import { HelperText, HelperTextItem } from "@patternfly/react-core";
-import { useQuery } from "@tanstack/react-query";
 import { nextId, useStorages } from "../api/guest";
 import { importVm, usePlans, type ImportPlan, type InterruptedImport } from "../api/imports";
+import { useQuery } from "../api/query";
+import { ONE_LOOK } from "../api/topics";
 import { useDefaultFormat } from "../hardware/defaultFormat";
 import { storagesFor } from "../hardware/disk";
 import { useAdminText } from "../i18n/admin";
@@ -108,7 +109,8 @@ function Mapping({ node, vms, taken, interrupted, onClose }: Omit<Props, "vms"> 
   const { follow } = useTaskFocus();
   const started = useRef(new Map<string, number>());
   const freeId =
-    useQuery({ queryKey: ["next id"], queryFn: nextId, gcTime: 0, staleTime: "static" }).data ?? "";
+    useQuery({ queryKey: ["next id"], changedBy: ONE_LOOK, queryFn: nextId, gcTime: 0, staleTime: "static" })
+      .data ?? "";
   const listed = useStorages(node).data;
   const storages = storagesFor(listed, "images");
   const bridges = useBridgeChoice(node);

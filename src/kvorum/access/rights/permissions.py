@@ -18,6 +18,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
+from functools import cached_property
 from types import MappingProxyType
 
 from kvorum.access.files.user_cfg import Grant, Token, User, UserConfig
@@ -156,6 +157,11 @@ class Principal:
         }
         paths = frozenset(self._levels) | members
         return paths | self.limit.named_paths() if self.limit is not None else paths
+
+    @cached_property
+    def granted(self) -> Mapping[str, Privileges]:
+        """The privileges on the root and on each named path. Those on all other paths follow from them."""
+        return {path: self.permissions(path) for path in {"/", *self.named_paths()}}
 
     def _limited(self, path: str) -> Privileges:
         privileges = self._with_pools(path)

@@ -12,6 +12,7 @@ import contextlib
 import time
 from dataclasses import replace
 
+from kvorum.cluster import planned
 from kvorum.cluster.config.followed import wait_until_applied
 from kvorum.cluster.join.admission import Admission, admit
 from kvorum.cluster.join.create_join import CONFIGURATION, Cluster
@@ -96,6 +97,7 @@ async def admit_node(ctx: Context, request: Admission, who: str, secret: str | N
             tokens, withdrawal = _bind_token(token_text, request, who, secret)
             operations.append(Write(FILE, tokens.text().encode()))
             expect += [Expect.of(file), Expect.as_read(FILE, token_file)]
+            await planned.announce_join(store, request.node)
             try:
                 await store.transact(operations, expect, who=who)
             except Conflict:

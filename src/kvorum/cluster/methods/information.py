@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from kvorum.cluster import planned
 from kvorum.cluster.join.admission import JOIN_API_VERSION
 from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.cluster.keys.node_files import node_fingerprint
@@ -107,6 +108,8 @@ async def status(ctx: Context, p: NoParameters) -> list[StatusRow]:
                 quorate=membership.quorate,
             )
         )
+        if awaited := planned.awaited(ctx.store):
+            rows[0]["kvorum-awaits"] = awaited
     versions = {entry.node: entry.advertised.version for entry in node_versions(ctx.store).nodes}
     for member in membership.members:
         row = StatusRow(

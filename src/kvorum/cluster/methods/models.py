@@ -221,8 +221,14 @@ class Added(TypedDict):
     """The secret with which the new node can withdraw a failed join, even after its login has expired."""
 
 
-class StatusRow(TypedDict):
-    """One row of the cluster's status. It describes either the cluster or a node, as ``type`` says."""
+_OwnStatusFields = TypedDict("_OwnStatusFields", {"kvorum-awaits": NotRequired[list[str]]})
+
+
+class StatusRow(_OwnStatusFields):
+    """One row of the cluster's status. It describes either the cluster or a node, as ``type`` says.
+
+    A cluster that lacks quorum only until some nodes have joined or rebooted names them in ``kvorum-awaits``.
+    """
 
     type: Literal["cluster", "node"]
     id: str

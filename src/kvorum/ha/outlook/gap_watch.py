@@ -2,14 +2,13 @@
 
 from __future__ import annotations
 
-import contextlib
 import logging
 import re
 import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
-from kvorum.cluster.votes.current import configuration_of, present_shape
+from kvorum.cluster.qdevice import vote
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
@@ -17,7 +16,7 @@ from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.guests.registry import owners
 from kvorum.ha.closing import cluster_closers
 from kvorum.ha.outlook.admission import Cause
-from kvorum.ha.outlook.prospects import DEVICE_KEY, Prospects
+from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gap, Gaps
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
@@ -50,7 +49,7 @@ class GapWatch:
         self.reconciler = Reconciler(  # gaps depend on published values that change at each tick
             "HA's protection",
             self._look,
-            on=[store.on_files(RESOURCES)],
+            on=[store.on_files(RESOURCES), store.on_published(vote.KEY)],
             every_s=TICK_S,
             while_=self._managed,
         )
@@ -133,18 +132,7 @@ class GapWatch:
                 if gap in self._previous and gap not in self._logged:
                     self._warn(gap.sentence)
             self._logged, self._previous = present & self._previous, present
-        return LOOK_S if await self._publish_device() or self._previous != self._logged else None
-
-    async def _publish_device(self) -> bool:
-        """Publish whether this node has the QDevice's vote. Returns false if it knows of no QDevice."""
-        with contextlib.suppress(KvorumError):
-            configuration = configuration_of(self._store)
-            if configuration is not None and configuration.device is not None:
-                shape, _ = await present_shape(self._store)
-                if shape.device is not None:
-                    await self._store.publish(DEVICE_KEY, b"%d" % shape.device.present, 3 * LOOK_S)
-                    return True
-        return False
+        return LOOK_S if self._previous != self._logged else None
 
     def _managed(self) -> frozenset[int]:
         return self._vmids.of(self._store.read(RESOURCES))

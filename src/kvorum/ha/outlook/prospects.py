@@ -15,8 +15,8 @@ from dataclasses import dataclass, replace
 
 import msgspec
 
-from kvorum.cluster.quorum import Device, Shape, Voter
-from kvorum.cluster.votes.current import configuration_of
+from kvorum.cluster.qdevice.vote import known_shape
+from kvorum.cluster.quorum import Shape
 from kvorum.core.findings import Finding
 from kvorum.core.memo import MemoEach
 from kvorum.guests.configs import parse_config
@@ -40,8 +40,6 @@ from kvorum.replication.records.freshness import Freshness
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import File, Store
 
-DEVICE_KEY = "ha-qdevice"
-"""The key under which a node publishes whether it has the QDevice's vote, as ``1`` or ``0``."""
 _OUTCOME_TEXTS = dict.fromkeys(Cause, "can't start elsewhere") | dict.fromkeys(
     (Cause.REPLICA, Cause.TOO_OLD), "stays off"
 )
@@ -159,18 +157,8 @@ class Prospects:
         )
 
     def shape(self) -> Shape:
-        """Returns the voters as the store knows them. The QDevice is present unless a node says otherwise."""
-        store, configuration = self._store, configuration_of(self._store)
-        voters = tuple(Voter(member.name, member.votes, member.online) for member in store.membership.members)
-        if configuration is None:
-            return Shape(voters)
-        # The list of members follows a change of corosync.conf with a delay.
-        listed = {node.name for node in configuration.nodes}
-        voters, device = tuple(voter for voter in voters if voter.name in listed), configuration.device
-        present = b"0" not in store.published(DEVICE_KEY).values()
-        if device is None:
-            return Shape(voters)
-        return Shape(voters, Device(device.votes, present, "ffsplit" if device.votes == 1 else "lms"))
+        """Returns the voters as the store knows them."""
+        return known_shape(self._store)
 
     def losses(self, situation: Situation, shape: Shape, *, with_stopped: bool = True) -> list[Loss]:
         """Returns the consequences of the loss of each node."""

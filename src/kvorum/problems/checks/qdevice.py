@@ -5,14 +5,15 @@ from __future__ import annotations
 import asyncio
 import time
 
-from kvorum.cluster.qdevice import status
+from kvorum.cluster.qdevice import status, vote
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
+from kvorum.corosync.configuration import ConfiguredDevice
 from kvorum.store import Store
 
 GRACE_S = 20.0
-"""How long the connection may be missing without an entry, as during a boot or the QDevice's setup."""
+"""How long a first connection may take without an entry, as during a boot or the QDevice's setup."""
 
 QDEVICE_LOST = ProblemType(
     "qdevice-lost",
@@ -24,7 +25,7 @@ QDEVICE_LOST = ProblemType(
     view=View(datacenter="cluster"),
     traits=Trait.HINDERS_FAILOVER,
     manual="quorum.md",
-    note="After 20 s.",
+    note="As soon as its vote is missing; after a boot or the setup, after 20 s.",
 )
 QDEVICE_UNUSED = ProblemType(
     "qdevice-unused",
@@ -44,11 +45,17 @@ class DeviceCheck:
     def __init__(self, store: Store, device: LocalDevice) -> None:
         self._store, self._device = store, device
         self._lost_at: float | None = None
+        self._has_voted: ConfiguredDevice | None = None
+        """The settings with which the QDevice has voted for this node."""
 
     async def find(self) -> list[Problem]:
         """Returns the problem, if it exists. A missing package has an entry of its own."""
         cluster = configuration_of(self._store)
         device = cluster.device if cluster is not None else None
+        if device is not None and self._store.published(vote.KEY).get(self._store.node) == b"1":
+            self._has_voted = device
+        elif device != self._has_voted:
+            self._has_voted = None
         if (
             device is None
             or device.model != "net"
@@ -62,8 +69,7 @@ class DeviceCheck:
             return [QDEVICE_UNUSED.at(Object.node(self._store.node), node=self._store.node)]
         if self._lost_at is None:
             self._lost_at = time.monotonic()
-        return (
-            [QDEVICE_LOST.at(Object.cluster(), host=device.host)]
-            if time.monotonic() - self._lost_at >= GRACE_S
-            else []
-        )
+        has_stopped = self._has_voted is not None and self._store.node in vote.lacking(self._store)
+        if has_stopped or time.monotonic() - self._lost_at >= GRACE_S:
+            return [QDEVICE_LOST.at(Object.cluster(), host=device.host)]
+        return []

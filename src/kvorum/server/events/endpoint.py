@@ -1,7 +1,8 @@
 """Serves ``/api2/events``, which streams all changes in the cluster, or one task's log (``task=UPID``).
 
 The streams consist of server-sent events (WHATWG HTML, 9.2). With ``Last-Event-ID``, a client continues where
-its last stream ended. If that is not possible, the stream begins with ``event: reset``.
+its last stream ended. If that is not possible, the stream begins with ``event: reset``. That event also
+comes when the client's permissions have changed.
 
 The server ends a stream with ``event: cut`` if the client is too slow, and with ``event: expired`` if the
 client's ticket has expired. In both cases, the client may connect again.
@@ -215,7 +216,7 @@ class Events:
         greeting: bytes,
         cursor: int,
     ) -> None:
-        chunk = greeting
+        chunk, grants = greeting, self._authority.grants(identity)
         while await _try_write(response, request, chunk) and not self._ended.is_set():
             wakeup = self._wakeup
             if cursor == self._ring.end:
@@ -233,6 +234,10 @@ class Events:
                 name = "cut" if isinstance(error, Lagged) else "expired"
                 await _try_write(response, request, _frame(name, Notice(message=str(error))))
                 return
+            # The events about what the client has lost are hidden from it, and those about gains are past.
+            if (now := self._authority.grants(identity)) != grants:
+                grants = now
+                chunk += _frame("reset", Notice(message="your permissions have changed; read all data again"))
             chunk = chunk or b"id: %s\n: still here\n\n" % self._ring.id_at(cursor)
 
     def _schedule_wake(self) -> None:

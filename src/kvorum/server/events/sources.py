@@ -4,6 +4,8 @@
     cluster   {name, quorate, ...}    the membership changed
     resource  a new or changed row of /cluster/resources; {id, gone: 1} for a removed one
     task      a new or changed row of /cluster/tasks
+    votes     the QDevice's vote has come or gone
+    problems  the list of problems has changed
 
 While a client is connected, the rows are compared after each change of a file, the membership or a task.
 The nodes' figures change all the time, and are gathered every ``SAMPLE_S`` seconds. After a pause without
@@ -16,12 +18,16 @@ import asyncio
 import re
 from collections.abc import Callable, Mapping
 
+from kvorum.cluster import planned
+from kvorum.cluster.qdevice import vote
 from kvorum.core import clock
 from kvorum.core.ids import Upid
 from kvorum.core.reconciler import Reconciler
 from kvorum.interface import Services, plain, to_json
 from kvorum.node.event_data import FileChange, MembershipChange, Removal
 from kvorum.node.resource_rows import ResourceRows
+from kvorum.problems import report
+from kvorum.problems.findings import all_causes
 from kvorum.server.events.ring import Right, Ring
 from kvorum.store import Store
 from kvorum.tasks import cluster_tasks
@@ -34,7 +40,12 @@ SETTLE_S = 0.05
 Thanks to this wait, one poll covers a whole burst of changes.
 """
 
-_GUEST = re.compile(r"nodes/[^/]+/(?:qemu-server|lxc)/(\d+)\.(?:conf|fw)")
+PROBLEMS_S = 2.0
+"""The period in which the list of problems is compared. Some entries follow from the time alone."""
+
+_GUEST = re.compile(r"(?:nodes/[^/]+/(?:qemu-server|lxc)|firewall)/(\d+)\.(?:conf|fw)")
+_LISTED_FOR_ALL = frozenset({"jobs.cfg", "replication.cfg", "sdn/.running-config", "sdn/forwards.cfg"})
+"""The files of which each user can list the entries that concern that user's guests."""
 _AUDIT = Right("/", "Sys.Audit")
 _ANYBODY = Right("", "")
 
@@ -61,20 +72,33 @@ class Sources:
         self._has_listeners = has_listeners
         on = [store.on_published(cluster_tasks.KEY)]
         self._sampler = Reconciler("events", self._sample, on=on, every_s=SAMPLE_S, while_=has_listeners)
-        self._resources: Mapping[str, bytes] = dict(self._rows.all())
+        self._resources = dict(self._rows.all())
         self._basic_node_rows: Mapping[str, bytes] = self._rows.bare_nodes()
+        self._members = store.membership, planned.awaited(store)
+        self._problems = all_causes(store)
+        self._problem_watch = Reconciler(
+            "events of problems",
+            self._compare_problems,
+            on=[store.on_published(report.KEY), store.watch_membership],
+            every_s=PROBLEMS_S,
+            while_=has_listeners,
+            pause_s=SAMPLE_S,
+        )
         self._tasks: Mapping[str, bytes] = self._task_rows()[0]
 
     def request_compare(self) -> None:
         """Trigger a check for changed resources and tasks, for example because a client has connected."""
         self._sampler.wake()
+        self._problem_watch.wake()
 
     async def run(self) -> None:
         """Watch all sources until cancelled."""
         async with asyncio.TaskGroup() as group:
             group.create_task(self._watch_store())
             group.create_task(self._watch_membership())
+            group.create_task(self._watch_votes())
             group.create_task(self._sampler.run())
+            group.create_task(self._problem_watch.run())
 
     async def _watch_store(self) -> None:
         async for change in self._store.watch():
@@ -83,28 +107,51 @@ class Sources:
             data: FileChange = {"path": change.path, "version": change.version}
             if change.file is None and not change.directory:
                 data["gone"] = 1
-            guest = _GUEST.fullmatch(change.path)
-            right = Right(f"/vms/{guest[1]}", "VM.Audit") if guest else _AUDIT
-            self._ring.add("store", to_json(data), right)
+            self._ring.add("store", to_json(data), _right_of_file(change.path))
             self._on_event()
             self._sampler.wake()
 
     async def _watch_membership(self) -> None:
-        before = self._store.membership
-        async for membership in self._store.watch_membership():
-            if membership == before:
-                continue
-            before = membership
-            data: MembershipChange = {
-                "name": membership.cluster,
-                "quorate": membership.quorate,
-                "reason": membership.reason,
-                "online": list(membership.online),
-                "offline": [member.name for member in membership.members if not member.online],
-            }
-            self._ring.add("cluster", to_json(plain(data)), _AUDIT)
-            self._on_event()
+        async for _ in self._store.watch_membership():
+            self._compare_members()
             self._sampler.wake()
+
+    async def _watch_votes(self) -> None:
+        before = dict(self._store.published(vote.KEY))
+        async for _ in self._store.watch_published(vote.KEY):
+            if (now := dict(self._store.published(vote.KEY))) != before:
+                before = now
+                self._ring.add("votes", b"{}", _AUDIT)
+                self._on_event()
+
+    async def _compare_problems(self) -> None:
+        """Tell all users, because a problem that is hidden from a user can put another into that list."""
+        if self._has_listeners() and (problems := all_causes(self._store)) != self._problems:
+            self._problems = problems
+            self._ring.add("problems", b"{}", _ANYBODY)
+            self._on_event()
+
+    def _compare_members(self) -> None:
+        """Add an event if the membership has changed.
+
+        The nodes' rows come first and in the same batch, so that a page knows which changes are planned.
+        """
+        members = self._store.membership, planned.awaited(self._store)
+        if members == self._members:
+            return
+        membership, awaited = self._members = members
+        data: MembershipChange = {
+            "name": membership.cluster,
+            "quorate": membership.quorate,
+            "reason": membership.reason,
+            "online": list(membership.online),
+            "offline": [member.name for member in membership.members if not member.online],
+        }
+        if awaited:
+            data["awaits"] = awaited
+        self._compare_nodes()
+        self._ring.add("cluster", to_json(plain(data)), _AUDIT)
+        self._on_event()
 
     async def _sample(self) -> None:
         if self._has_listeners():
@@ -113,8 +160,9 @@ class Sources:
 
     def _compare(self) -> None:
         before = self._ring.end
-        rows = dict(self._rows.all())
+        self._compare_members()
         self._compare_nodes()
+        rows = dict(self._rows.all())
         for name, row in rows.items():
             if self._resources.get(name) != row:
                 self._ring.add("resource", row, _right_of(name))
@@ -132,13 +180,16 @@ class Sources:
     def _compare_nodes(self) -> None:
         """Add an event for each node whose name or status has changed.
 
-        Every user may see these events. The events with a node's full data come from ``_compare``, and only
-        users with Sys.Audit on the node receive them.
+        Every user may see these events. A node's full row follows each of them, and only users with
+        Sys.Audit on the node receive it.
         """
-        basic_rows = self._rows.bare_nodes()
+        basic_rows, full_rows = self._rows.bare_nodes(), self._rows.nodes()
         for name, row in basic_rows.items():
             if self._basic_node_rows.get(name) != row:
+                id = f"node/{name}"
                 self._ring.add("resource", row, _ANYBODY)
+                self._ring.add("resource", full_rows[name], _right_of(id))
+                self._resources[id] = full_rows[name]
         for name in self._basic_node_rows.keys() - basic_rows.keys():
             self._ring.add("resource", to_json(Removal(id=f"node/{name}", gone=1)), _ANYBODY)
         self._basic_node_rows = basic_rows
@@ -147,6 +198,12 @@ class Sources:
         tasks = cluster_rows(self._store)
         rows = {row["upid"]: to_json(plain(row)) for row in reversed(tasks)}
         return rows, {row["upid"]: Right("/", "Sys.Audit", Upid.parse(row["upid"]).user) for row in tasks}
+
+
+def _right_of_file(path: str) -> Right:
+    if guest := _GUEST.fullmatch(path):
+        return Right(f"/vms/{guest[1]}", "VM.Audit")
+    return _ANYBODY if path in _LISTED_FOR_ALL else _AUDIT
 
 
 def _right_of(name: str) -> Right:
