@@ -189,14 +189,14 @@ soak test-area:
 release-check: soak-tools
 	$(GIVE_BACK) $(BIN)/python packaging/release_check.py $(PARTS)
 
-soak-tools: system-tools build/soak-packages build/servers $(RELEASED)
+soak-tools: system-tools build/soak-packages build/servers/bin/ntfy $(RELEASED)
 
 build/released/kvorum_%_amd64.deb:
 	packaging/build-released $*
 
-# Debian has no small S3 server. Without micromamba, the tests that need one say that they are skipped.
-build/servers:
-	! type micromamba &>/dev/null || micromamba create --quiet --yes --prefix $(CURDIR)/$@ --channel conda-forge rclone
+# Debian 12 has no small S3 server, and no ntfy. Without micromamba, the tests that need them say that they are skipped.
+build/servers/bin/ntfy:
+	! type micromamba &>/dev/null || micromamba create --quiet --yes --prefix $(CURDIR)/build/servers --channel conda-forge rclone ntfy
 
 # The store alone: its simulation (SEEDS=, FIRST=), then real nodes (KVORUM_FAULTS_SEED= replays a walk).
 SEEDS ?= 100000

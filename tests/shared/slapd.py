@@ -16,7 +16,7 @@ from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-import pytest
+from debian_packages import unpacked
 
 from kvorum.cluster.keys import certificates
 
@@ -24,7 +24,6 @@ BASE = "dc=example,dc=com"
 ADMIN = f"cn=admin,{BASE}"
 PASSWORD = "directory secret"
 PACKAGES = ("slapd", "libltdl7", "libodbc2", "libwrap0")
-UNPACKED = Path(__file__).parents[2] / "build" / "slapd"
 
 LDIF = f"""\
 dn: {BASE}
@@ -89,26 +88,8 @@ def _program() -> tuple[Path, Path]:
     """Returns slapd and the root of its files; skips the test where there is none."""
     if installed := shutil.which("slapd", path="/usr/sbin:/usr/bin"):
         return Path(installed), Path("/")
-    program = UNPACKED / "usr/sbin/slapd"
-    if not program.exists():
-        UNPACKED.parent.mkdir(exist_ok=True)
-        staging = UNPACKED.with_name(f".slapd-{os.getpid()}")
-        staging.mkdir()
-        download = subprocess.run(
-            ["apt-get", "-qq", "-o", "APT::Sandbox::User=root", "download", *PACKAGES],
-            cwd=staging, capture_output=True, check=False,
-        ) if shutil.which("apt-get") else None  # fmt: skip
-        if download is None or download.returncode:
-            shutil.rmtree(staging)
-            pytest.skip("there is no slapd here, and apt can't get one")
-        for deb in staging.glob("*.deb"):
-            subprocess.run(["dpkg-deb", "-x", deb, staging], check=True)
-            deb.unlink()
-        try:
-            staging.rename(UNPACKED)
-        except OSError:  # another test was quicker
-            shutil.rmtree(staging)
-    return program, UNPACKED
+    root = unpacked("slapd", lambda: PACKAGES)
+    return root / "usr/sbin/slapd", root
 
 
 @contextmanager
