@@ -36,8 +36,8 @@ class News:
     ) -> None:
         self.good.append(vmid)
 
-    async def record_failure(self, vmids: list[int], job: str = "") -> None:
-        self.failed += vmids
+    async def record_failure(self, failures: dict[int, object], job: str = "") -> None:
+        self.failed += failures
 
     def overtaken(self):
         return set

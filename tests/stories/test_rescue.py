@@ -18,6 +18,7 @@ from kvorum.cluster.votes.current import stored_shape
 from kvorum.guests.registry import config_path
 from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.settings.changes import read_status
+from kvorum.ha.status import failures
 from kvorum.ha.status.problems import rescue_problems
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.store import Change, Delete, File, set_aside
@@ -58,6 +59,12 @@ async def test_the_last_node_starts_the_guests_that_ha_cannot(cluster: ThreeNode
     assert (cluster.node_of(101), cluster.runs_on(101), cluster.node_of(102)) == ("n2", "", "n1")
     assert "ha-manager set 100 --state started" in str(failure.value)
 
+    def history() -> str:
+        file = cluster.store.read(failures.FILE)
+        return file.text if file else ""
+
+    await until(lambda: "continue without n1, n3" in history() and "vm:101" in history())
+
     process = cluster["n2"].service(GuestManager).running(100)
     for node in ("n1", "n3"):
         await cluster[node].boot()
@@ -67,6 +74,7 @@ async def test_the_last_node_starts_the_guests_that_ha_cannot(cluster: ThreeNode
     )
     await until(lambda: cluster.ha_state(100) == "started")
     assert cluster["n2"].service(GuestManager).running(100) is process
+    assert history().count(failures.RESCUE) == 1
 
 
 async def test_one_command_starts_the_same_guests_after_the_rescuers_power_cut(cluster: ThreeNodes) -> None:
@@ -163,6 +171,8 @@ async def test_a_node_that_ran_on_stops_the_rescued_guest_and_keeps_all_disks(cl
     (problem,) = await set_aside_files.find_problems(manager.store, n1.paths.database)
     assert (problem.values["moved"], problem.values["disks"]) == ("100", disk)
     assert problem.values["removed"].startswith(config_path("n1", 101)), "the guest that is gone comes first"
+    assert (problem.values["cause"], problem.values["guests"]) == ("guests", "VM 101")
+    assert str(problem.values["command"]).endswith(f"identities/101 {config_path('n1', 101)} /etc/pve")
     await cluster.create(400, scsi0=f"local:0,import-from={disk}")  # the manual's way, if its id is taken
     with pytest.raises(TaskFailed, match="before its configuration was set aside"):
         await cluster.run("DELETE", f"/nodes/n1/storage/local/content/{disk}")

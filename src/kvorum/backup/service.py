@@ -6,8 +6,11 @@ from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import JOB_TYPE, scripts, watch
+from kvorum.backup.jobs.overdue import Failure
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core import reconciler
@@ -38,8 +41,12 @@ async def running(
         except KvorumError as error:
             if (vmids := watch.local_guests(store, [job])) or watch.answers_for(store, job):
                 await reporter.notify_not_started(job, str(error))
-                await reporter.record_failure(vmids, job.id)
-                services.get(TaskRunner).start(_failing(job, vmids, error), "root@pam")
+                failure = Failure(str(error), cause=error.cause)
+                try:
+                    upid = services.get(TaskRunner).start(_failing(job, vmids, error), "root@pam")
+                    failure = replace(failure, upid=upid)
+                finally:  # a full disk refuses the task
+                    await reporter.record_failure(dict.fromkeys(vmids, failure), job.id)
             raise
 
     scheduler = Scheduler(store, JOB_TYPE, LocalJobStateStore(state_file), start)

@@ -27,20 +27,27 @@ def report_downtime(log: ProgressLog, milliseconds: int) -> None:
 
 
 _logs: ContextVar[list[ProgressLog]] = ContextVar("logs")
+_upid: ContextVar[str] = ContextVar("upid", default="")
 
 
 @contextlib.contextmanager
-def logging_to(log: ProgressLog) -> Iterator[None]:
-    """Make ``log`` the current log. Background work that outlives the ``with`` block loses it."""
+def logging_to(log: ProgressLog, upid: str) -> Iterator[None]:
+    """Make a task's ``log`` the current log. Background work that outlives the ``with`` block loses it."""
     logs = [log]
-    token = _logs.set(logs)
+    token, upid_token = _logs.set(logs), _upid.set(upid)
     try:
         yield
     finally:
         logs.clear()
         _logs.reset(token)
+        _upid.reset(upid_token)
 
 
 def current_log() -> ProgressLog | None:
     """Returns the log of the task that runs the caller, or ``None`` outside a task."""
     return next(iter(_logs.get([])), None)
+
+
+def current_upid() -> str:
+    """Returns the id of the task that runs the caller, or "" outside a task."""
+    return _upid.get() if current_log() is not None else ""

@@ -188,6 +188,7 @@ class ErrorCode(Enum):
     GUEST_HAS_REPLICATION = "The guest can't be removed while it has a replication job.", "vmid", "job"
     LAST_COPY = "The job's replica may be all that is left of the guest.", "vmid", "job"
     BACKUP_FAILED = "The backup of these guests has failed. The task's log has the reasons.", "vmids"
+    NOT_OFF_SITE = "The storage lies on the cluster's own nodes, so it is no place off site.", "storage"
     BACKUP_DAMAGED = ("The backup's archive is damaged.",)
 
     # The firewall

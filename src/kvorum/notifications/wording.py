@@ -38,7 +38,7 @@ Logs
 ====
 {{command}}
 
-{{logs}}
+{{#if last-lines}}{{last-lines}}{{else}}{{logs}}{{/if}}
 """,
     ),
     "backup-overdue": (
@@ -284,7 +284,7 @@ COMMON_VARIABLES = ("hostname", "fqdn", "cluster", "cluster-name", "severity", "
 VARIABLES: Mapping[str, tuple[str, ...]] = {
     "vzdump": (
         "status", "status-text", "error", "guest-table", "table", "guests", "total-time", "total-size",
-        "command", "logs", "job-id", "failures", "summary",
+        "command", "logs", "job-id", "failures", "summary", "last-lines",
     ),
     "backup-overdue": ("guests", "noun"),
     "replication": (

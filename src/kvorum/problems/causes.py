@@ -30,7 +30,7 @@ TRAITS = Path(__file__).with_name("traits.json")
 _CODES_WITH = {Trait[name]: frozenset(codes) for name, codes in json.loads(TRAITS.read_bytes()).items()}
 _PARTICULARS = frozenset(
     {"node", "vmid", "job", "address", "addresses", "name", "guests", "command", "remedy"}
-    | {"percent", "free", "seconds", "days", "count", "time", "awaits", "networks"}
+    | {"percent", "free", "seconds", "days", "count", "time", "awaits", "networks", "upid"}
 )
 """The values that differ between the entries of one cause, or that change while a problem lasts."""
 _OF_FAILED_DISK = (
@@ -269,6 +269,8 @@ def cause_id(problem: Problem) -> str:
     common = {name: value for name, value in problem.values.items() if name not in _PARTICULARS}
     if code == "replica-not-in-sync":  # its reason has a duration
         common.pop("reason", None)
+    elif code == "backup-failed":  # its reason may have sizes, and a file's name with the guest and the time
+        common["reason"] = re.sub(r"[\d.]+", "", str(common.get("reason", "")))
     elif "reason" in common:
         own = {object.id, *(str(problem.values.get(name, "")) for name in ("node", "vmid"))} - {""}
         words = re.split(r"[^\w-]+", str(common["reason"]))

@@ -166,7 +166,7 @@ class Code(StrEnum):
         "backup",
         Level.GAP,
         "no recent backup[ on {storage}][ of {node}][; the newest there is from {time}]",
-        page="no recent backup[ on {storage}][ ({node})][, last {age} ago]",
+        page="no recent backup[ on {storage}][ ({node})][, last {age} ago]: run the job",
         meaning="The second place, or the one off site, has no sound backup that is as recent as the "
         "schedule asks.",
     )

@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
+from kvorum.backup.jobs.overdue import BackupState, Failure
 from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, Trait, View
 from kvorum.guests.registry import owners
 from kvorum.protection.codes import Code, Level
-from kvorum.protection.verdict import Statement
+from kvorum.protection.verdict import Statement, Verdict
 from kvorum.protection.verdict_reader import Verdicts
 from kvorum.store import Store
 
@@ -14,17 +17,17 @@ CHECK = "backups"
 BACKUP_FAILED = ProblemType(
     "backup-failed",
     Severity.ERROR,
-    values="vmid job",
-    message="The last backup of {guest} failed.{of_job}",
-    remedy="Read the log of the backup's task, and check the job's storage. Then back the {noun} up again.",
-    page_message="The last backup of {guest} failed.",
-    page_remedy="Read the log of its task, and check the job's storage. Then back it up again.",
+    values="vmid job reason upid",
+    message="The last backup of {guest} failed: {reason}.{of_job}",
+    remedy="Mend the cause, and back the {noun} up again.{of_log}",
+    page_message="The last backup of {guest} failed: {reason}.",
+    page_remedy="Mend the cause, and back it up again.",
     button="protect",
     view=View(guest="timeline", datacenter="backups"),
     cases={
         "job": Case(
-            page_message="Job {job} has failed to back up {guest}.",
-            page_remedy="Read the log of its task, and check the job's storage. Then run the job again.",
+            page_message="Job {job} has failed to back up {guest}: {reason}.",
+            page_remedy="Mend the cause, and run the job again.",
             button="",
             view=View(datacenter="backups"),
         ),
@@ -96,13 +99,20 @@ async def find_problems(store: Store, verdicts: Verdicts) -> list[Problem]:
     """Returns a problem for each guest of this node whose backup is broken."""
     local = [vmid for vmid, node in owners(store.guests()).items() if node == store.node]
     return [
-        _problem(vmid, verdict.type.noun, verdict.backup[0])
-        for vmid, verdict in verdicts.of_backups(local).items()
+        _problem(verdict, verdict.backup[0])
+        for verdict in verdicts.of_backups(local).values()
         if verdict.backup_level is Level.BROKEN
     ]
 
 
-def _problem(vmid: int, noun: str, finding: Statement) -> Problem:
+def _failure_of(record: BackupState, job: str | None) -> Failure:
+    """Returns why a job, or else the guest's last backup, has failed. Nodes with 0.6 record no reason."""
+    failure = record.jobs.get(job or "", record).failure
+    return failure if isinstance(failure, Failure) else Failure("the log of its task has the cause")
+
+
+def _problem(verdict: Verdict, finding: Statement) -> Problem:
+    vmid, noun = verdict.facts.vmid, verdict.type.noun
     declared = {
         Code.BACKUP_FAILED: BACKUP_FAILED,
         Code.BACKUP_OVERDUE: BACKUP_OVERDUE,
@@ -112,7 +122,8 @@ def _problem(vmid: int, noun: str, finding: Statement) -> Problem:
     # The guest's other backups may be fine, so the entry says which job has the fault.
     of_job = "" if finding.job is None else f" This concerns job '{finding.job}'."
     cause = "damaged" if finding.cause == "damaged" else None
-    return declared.at(
+    failure = _failure_of(verdict.facts.record, finding.job)
+    problem = declared.at(
         Object.guest(vmid),
         vmid=vmid,
         guest=f"{noun} {vmid}",
@@ -120,4 +131,8 @@ def _problem(vmid: int, noun: str, finding: Statement) -> Problem:
         job=finding.job,
         of_job=of_job,
         cause=cause,
+        reason=failure.reason.rstrip("."),
+        upid=failure.upid or None,
+        of_log=failure.upid and f" The log has the details: pvenode task log '{failure.upid}'",
     )
+    return replace(problem, reason=failure.cause) if declared is BACKUP_FAILED else problem

@@ -416,7 +416,10 @@ def _shared_risks(facts: Facts, stock: Stock, backups: _Backups, now: float) -> 
         yield Statement(Code.BACKUP_ON_NODE, Level.NOTE, node=facts.node)
     # Any other local storage may be a USB disk.
     elif all(place.node and (place in with_disks or place.storage == "local") for place in apart):
-        yield Statement(Code.BACKUP_IN_CLUSTER, Level.NOTE)
+        # A place off site that lacks the backup has a finding of its own, with another remedy.
+        has_offsite = any(job.runs_here and job.offsite_storage in stock.shared for job in facts.jobs)
+        if not has_offsite:
+            yield Statement(Code.BACKUP_IN_CLUSTER, Level.NOTE)
 
 
 def _missing_disks(facts: Facts, backups: _Backups) -> Iterator[Statement]:

@@ -9,7 +9,7 @@ rescue expires until they are back or removed::
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import AsyncIterator, Iterable
 from typing import NamedTuple
 
 from kvorum.store.api import Store
@@ -36,6 +36,13 @@ def pending(store: Store) -> Rescue | None:
     files = {node: file for node in offline if (file := store.read(FILE.format(node=node))) is not None}
     times = [int(text) if (text := file.text.strip()).isdecimal() else UNKNOWN for file in files.values()]
     return Rescue(max(times), tuple(files)) if files else None
+
+
+async def changes(store: Store) -> AsyncIterator[None]:
+    """Yields whenever a rescue is recorded or forgotten."""
+    async for change in store.watch("nodes/"):
+        if change.path.endswith(FILE.partition("}")[2]):
+            yield
 
 
 def note(edit: Edit, absent: Iterable[str], now: float) -> None:

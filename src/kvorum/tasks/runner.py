@@ -297,7 +297,7 @@ class TaskRunner:
         failure, cause = None, None
         with file:
             try:
-                with logging_to(file):
+                with logging_to(file, str(upid)):
                     await work.run(file)
                 status = f"WARNINGS: {file.warnings}" if file.warnings else OK
             except asyncio.CancelledError:

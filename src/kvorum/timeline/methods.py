@@ -8,6 +8,8 @@ from kvorum.interface import (
     Boolean,
     Command,
     Context,
+    LoggedIn,
+    NoParameters,
     Parameters,
     Privilege,
     StorageName,
@@ -16,7 +18,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.timeline import going_back, reader
-from kvorum.timeline.model import Timeline
+from kvorum.timeline.model import DeletedGuests, Timeline
 from kvorum.timeline.plan import Plan, Wishes
 
 _GO_BACK = "/kvorum/guests/{vmid}/go-back"
@@ -61,6 +63,14 @@ class GoBackParameters(PlanParameters):
 async def timeline(ctx: Context, p: TimelineParameters) -> Timeline:
     """List a guest's snapshots, replicas and backups, the newest first."""
     return await reader.read(ctx, p.vmid, with_backups=p.backups)
+
+
+@method("GET", "/kvorum/cluster/deleted-guests", permission=LoggedIn(), protected=True)
+async def deleted_guests(ctx: Context, p: NoParameters) -> DeletedGuests:
+    """List the guests of which only backups are left, each with its newest backup and their number.
+    You see the backups that you may see on their storages.
+    """
+    return await reader.deleted_guests(ctx)
 
 
 @method("GET", _GO_BACK, permission=Privilege("/vms/{vmid}", "VM.Audit"), protected=True)

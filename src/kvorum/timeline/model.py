@@ -101,6 +101,22 @@ class Timeline(msgspec.Struct, frozen=True, kw_only=True):
     """Whether storages for backups were left out, because the caller has no right on them."""
 
 
+class DeletedGuest(msgspec.Struct, frozen=True, kw_only=True):
+    """A guest of which only backups are left."""
+
+    vmid: int
+    backups: int
+    """The number of backups in its timeline. A backup counts once, however many places have it."""
+    newest: Entry
+
+
+class DeletedGuests(msgspec.Struct, frozen=True, kw_only=True):
+    """The guests of which only backups are left. The one with the newest backup comes first."""
+
+    guests: list[DeletedGuest]
+    unseen: list[Unseen]
+
+
 def may_be_backup(name: str) -> bool:
     """Returns whether the storages must be asked to find an entry by this name."""
     return name.startswith(BACKUP) or ":" in name
@@ -200,6 +216,21 @@ def of_backups(
         )  # fmt: skip
         entries.append(entry)
     return entries
+
+
+def deleted_guests(found: Iterable[tuple[Place, Volume]], existing: Container[int]) -> list[DeletedGuest]:
+    """Returns each guest that has backups among ``found``, and whose id is free."""
+    by_guest: dict[int, list[tuple[Place, Volume]]] = {}
+    for place, volume in found:
+        if volume.vmid is not None and volume.vmid not in existing:
+            by_guest.setdefault(volume.vmid, []).append((place, volume))
+    timelines = {vmid: joined(of_backups(copies, "", None)) for vmid, copies in by_guest.items()}
+    guests = (
+        DeletedGuest(vmid=vmid, backups=len(entries), newest=entries[0])
+        for vmid, entries in timelines.items()
+        if entries
+    )
+    return sorted(guests, key=lambda guest: -guest.newest.time)
 
 
 def joined(entries: Sequence[Entry]) -> list[Entry]:

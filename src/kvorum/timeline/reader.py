@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 
 import msgspec
 
@@ -10,13 +11,13 @@ from kvorum.backup.places.lister import Lister
 from kvorum.backup.places.model import Place as BackupPlace
 from kvorum.core.errors import KvorumError
 from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry
+from kvorum.guests.registry import Registry, owners
 from kvorum.interface import Context, Peers
 from kvorum.replication.copies.row import CopyRow
 from kvorum.storage import Storages, rights, statistics
 from kvorum.storage.model import Volume
 from kvorum.timeline import model
-from kvorum.timeline.model import Entry, Place, Timeline, Unseen
+from kvorum.timeline.model import DeletedGuests, Entry, Place, Timeline, Unseen
 
 ANSWER_S = 12.0
 """A little more than a storage has for its listing, and a node for its copies."""
@@ -34,11 +35,7 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
     rows, answers = await asyncio.gather(
         _copies(ctx, vmid), asyncio.gather(*(_ask(ctx, vmid, *each) for each in places.items()))
     )
-    found = [
-        (place, volume)
-        for place, answer in zip(places, answers, strict=True)
-        for volume in (answer if isinstance(answer, list) else ())
-    ]
+    found = _found(places, answers)
     storages = ctx.service(Storages).config().entries
     entries = model.of_snapshots(config, home, {each.id for each in storages}) if config else []
     entries += model.of_copies(rows, config)
@@ -56,6 +53,24 @@ async def read(ctx: Context, vmid: int, *, with_backups: bool = True) -> Timelin
     )  # fmt: skip
 
 
+async def deleted_guests(ctx: Context) -> DeletedGuests:
+    """Returns the guests of which only backups are left, as far as the caller may see these."""
+    places, skipped = _storages(ctx, "")
+    answers = await asyncio.gather(*(_ask(ctx, None, *each) for each in places.items()))
+    return DeletedGuests(
+        guests=model.deleted_guests(_found(places, answers), owners(ctx.store.guests())),
+        unseen=[each for each in (*skipped, *answers) if isinstance(each, Unseen)],
+    )
+
+
+def _found(places: Iterable[Place], answers: Iterable[list[Volume] | Unseen]) -> list[tuple[Place, Volume]]:
+    return [
+        (place, volume)
+        for place, answer in zip(places, answers, strict=True)
+        for volume in (answer if isinstance(answer, list) else ())
+    ]
+
+
 async def find(ctx: Context, vmid: int, id: str) -> Entry:
     """Returns the entry with this id. Raises ``KvorumError``."""
     timeline = await read(ctx, vmid, with_backups=id.startswith(model.BACKUP))
@@ -68,8 +83,8 @@ async def find(ctx: Context, vmid: int, id: str) -> Entry:
     )
 
 
-async def backups(ctx: Context, vmid: int, storage: str, node: str) -> list[Volume]:
-    """Returns a guest's backups on a node's storage, as far as the caller may see them."""
+async def backups(ctx: Context, vmid: int | None, storage: str, node: str) -> list[Volume]:
+    """Returns the backups of one or all guests on a node's storage, as far as the caller may see them."""
     ctx.require(f"/storage/{storage}", *STORAGE_PRIVILEGES)
     lister = Lister(ctx.store, ctx.service(Storages), ctx.service(Peers))
     volumes = await lister.listed(BackupPlace(storage, node), vmid)
@@ -112,7 +127,7 @@ def _is_visible(ctx: Context, storage: str) -> bool:
     return any(ctx.allowed(f"/storage/{storage}", each) for each in STORAGE_PRIVILEGES)
 
 
-async def _ask(ctx: Context, vmid: int, place: Place, deadline_s: float) -> list[Volume] | Unseen:
+async def _ask(ctx: Context, vmid: int | None, place: Place, deadline_s: float) -> list[Volume] | Unseen:
     assert place.storage is not None
     try:
         async with asyncio.timeout(deadline_s):

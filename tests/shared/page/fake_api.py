@@ -243,6 +243,7 @@ def application(world: World) -> web.Application:
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/network/confirm", fake_node.confirm_network)
     app.router.add_post(f"{api}/nodes/{{node}}/vzdump", fake_backup.make)
     app.router.add_get(f"{api}/nodes/{{node}}/vzdump/defaults", fake_backup.defaults)
+    app.router.add_get(f"{api}/kvorum/cluster/backup-plan", fake_backup.plan)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/restore-test", fake_backup.test)
     app.router.add_put(f"{api}/nodes/{{node}}/storage/{{storage}}/content/{{volume}}", fake_backup.annotate)
     app.router.add_post(f"{api}/access/domains/{{realm}}/sync", fake_access.sync)

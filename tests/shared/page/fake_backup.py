@@ -4,10 +4,15 @@ from __future__ import annotations
 
 import time
 
+import fake_rights
 from aiohttp import web
 from fake_world import GIB, WORLD, Json, data
 
+from kvorum.backup.jobs import by_hand
+from kvorum.backup.jobs.coverage import covered
 from kvorum.backup.vzdump.defaults import BUILT_IN
+from kvorum.core.sections import Section
+from kvorum.interface.encode import plain
 
 
 async def make(request: web.Request) -> web.Response:
@@ -19,6 +24,31 @@ async def make(request: web.Request) -> web.Response:
     lines = ["INFO: Backup job finished successfully"]
     node = request.match_info["node"]
     return data(world.begin(node, "vzdump", vmid, lines, lambda: world.volumes.append(row)))
+
+
+async def plan(request: web.Request) -> web.Response:
+    """Returns the real plan. Only pve and the nodes in ``backups_elsewhere`` have a storage for backups."""
+    world = request.app[WORLD]
+    owners = {vmid: guest["node"] for vmid, guest in world.guests.items()}
+    jobs = [
+        {"storage": "local"} | {key: str(int(v) if isinstance(v, bool) else v) for key, v in job.items()}
+        for job in world.backup_jobs.values()
+    ]
+    guests = [
+        by_hand.Guest(
+            vmid,
+            owners[vmid],
+            [job for job in jobs if vmid in covered([Section("vzdump", "", job)], owners, "")],
+        )
+        for vmid in map(int, request.query["vms"].split(","))
+    ]
+    has_local = {guest.node for guest in guests} <= {"pve", *world.backups_elsewhere}
+    storages = [by_hand.Storage("local", is_shared=False, answers=True)] * has_local
+
+    def may_write(storage: str) -> bool:
+        return fake_rights.may(world.granted, f"/storage/{storage}", "Datastore.AllocateSpace")
+
+    return data(plain(by_hand.plan(guests, storages, request.query.get("storage", ""), may_write)))
 
 
 async def defaults(request: web.Request) -> web.Response:

@@ -63,7 +63,10 @@ def _guest(world: World, vmid: int, cluster: ClusterFacts, choices: Choices) -> 
         ha_state=world.ha.resources.get(f"{type.prefix}:{vmid}", {}).get("state"),
         leaves_majority=2 * len(world.online - {node}) > len(world.votes),
         backup_job=next((job for job in cluster.backup_jobs if job.options.get("vmid") == str(vmid)), None),
-        storages=[Storage("local", is_shared=False, nodes=(node, *others), repository="/vz/dump/restic")],
+        storages=[Storage("local", is_shared=False, nodes=(node, *others), repository="/vz/dump/restic")] + [
+            Storage(job["offsite-storage"], is_shared=True, deduplicates=True, is_offsite=True)
+            for job in world.backup_jobs.values() if "offsite-storage" in job
+        ],
         surveyed=Surveyed(guest["status"] == "running", 8 * GIB, 4 * GIB, "", backups, disk_bytes=disk_bytes),
         findings=findings_of(fake_verdicts.rows(world, [vmid])[0]),
     )  # fmt: skip
@@ -85,7 +88,7 @@ def _plan(world: World, form: Mapping[str, str]) -> Plan:
         {part: form[part] == "1" for part in PARTS if part in form}, form.get("target", ""),
         {"schedule": form.get("replica-schedule", "*/5"), "mode": form.get("mode", "async")},
         prune_points=form.get("prune-points", ""), retention=form.get("prune-backups", ""),
-        is_incremental=form.get("incremental", "1") == "1",
+        is_incremental=form.get("incremental", "1") == "1", has_offsite=form.get("offsite") != "0",
     )  # fmt: skip
     guests = [_guest(world, int(vmid), cluster, choices) for vmid in form["vms"].split(",")]
     return plan(guests, cluster, choices)

@@ -25,7 +25,8 @@ VM_USER = ("VM.Audit", "VM.Backup", "VM.Console", "VM.PowerMgmt", "VM.Config.CDR
 
 _NEEDED = [
     (
-        r"GET /(cluster/(status|config/.*)|kvorum/(quorum|links|cluster/(?!backups|protection).*))",
+        r"GET /(cluster/(status|config/.*)|kvorum/(quorum|links|"
+        r"cluster/(?!backups|backup-plan|changes|deleted-guests|protection).*))",
         "/",
         "Sys.Audit",
     ),

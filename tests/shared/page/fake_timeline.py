@@ -23,6 +23,7 @@ FILES = {"/": [("notes.txt", "f"), ("etc", "d")], "etc": [("<b>hosts", "f"), ("l
 def add_routes(app: web.Application, api: str) -> None:
     files = f"{api}/kvorum/nodes/{{node}}/file-restore"
     app.router.add_get(f"{api}/kvorum/guests/{{vmid}}/timeline", timeline)
+    app.router.add_get(f"{api}/kvorum/cluster/deleted-guests", deleted_guests)
     app.router.add_route("*", f"{api}/kvorum/guests/{{vmid}}/go-back", go_back)
     app.router.add_get(f"{files}/list", listing)
     app.router.add_post(f"{files}/install", install)
@@ -30,6 +31,14 @@ def add_routes(app: web.Application, api: str) -> None:
 
 async def timeline(request: web.Request) -> web.Response:
     return data(plain((await _read(request))[0]))
+
+
+async def deleted_guests(request: web.Request) -> web.Response:
+    world = request.app[WORLD]
+    guests = model.deleted_guests(_backups(world, None), world.guests)
+    offline = (node for node in world.backups_elsewhere if node not in world.online)
+    unseen = [model.Unseen(node=node, storage="local", reason="silent") for node in offline]
+    return data(plain(model.DeletedGuests(guests=guests, unseen=unseen)))
 
 
 async def go_back(request: web.Request) -> web.Response:
@@ -77,7 +86,7 @@ def _section(row: Json) -> str:
     return "\n".join([*lines, "vmstate: local:100/vm-100-state.raw\n" * row.get("vmstate", 0)])
 
 
-def _backups(world: World, vmid: int) -> list[tuple[model.Place, Volume]]:
+def _backups(world: World, vmid: int | None) -> list[tuple[model.Place, Volume]]:
     return [
         (
             model.Place(node=node, storage=row["volid"].partition(":")[0]),
@@ -85,7 +94,7 @@ def _backups(world: World, vmid: int) -> list[tuple[model.Place, Volume]]:
         )
         for node, rows in {**world.backups_elsewhere, "pve": world.volumes}.items()
         for row in rows
-        if node in world.online and (row["content"], row.get("vmid")) == ("backup", vmid)
+        if node in world.online and row["content"] == "backup" and vmid in (None, row.get("vmid"))
     ]
 
 

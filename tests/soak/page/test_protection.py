@@ -169,9 +169,10 @@ def test_the_summary_puts_failures_and_gaps_first_and_restores_a_deleted_vm(page
     ]
     world.ha.resources = {"vm:100": {"state": "started"}}
     backup = {"content": "backup", "size": 1, "notes": "wiki"}
+    name = "local:backup/vzdump-qemu-{}-2026_03_{}-21_00_04.vma"
     world.backups_elsewhere["pve2"] = [
-        backup | {"volid": f"local:backup/{vmid}-{age}.vma", "vmid": vmid, "ctime": now - age}
-        for vmid, age in ((130, 9000), (130, 100), (110, 100))
+        backup | {"volid": name.format(vmid, day), "vmid": vmid, "ctime": now - 9000 + day}
+        for vmid, day in ((130, 12), (130, 13), (110, 13))
     ]
     page.reload()
     open_section(page, "Protection")
@@ -185,7 +186,7 @@ def test_the_summary_puts_failures_and_gaps_first_and_restores_a_deleted_vm(page
     deleted.get_by_role("button", name="Restore VM 130").click()
     press(page, "Restore")
     expect(deleted).to_have_count(0)
-    assert last_request(server)[2] == {"vmid": "130", "archive": "local:backup/130-100.vma"}
+    assert last_request(server)[2] == {"vmid": "130", "archive": name.format(130, 13)}
 
 
 def test_the_limit_on_a_replicas_age_is_set_and_removed(page: Page, server: Any) -> None:

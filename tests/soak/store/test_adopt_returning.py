@@ -66,7 +66,7 @@ def test_the_returning_node_takes_the_adopted_configuration_and_keeps_its_own(pa
 
     # The entry's remedy brings the VM back, which has been running all the time.
     path = "nodes/n2/qemu-server/300.conf"
-    pair.run_ok("n2", "cp", f"{folder}/files/{path}", f"/etc/pve/{path}")
+    pair.run_ok("n2", "sh", "-c", problem["values"]["command"])
     assert pair.run_ok("n1", "cat", f"/etc/pve/{path}") == config
     assert pair.pid("n2", 300) == pid and pair.is_alive("n2", pid)
     pair.run_ok("n2", "qm", "stop", "300")

@@ -5,12 +5,16 @@ from __future__ import annotations
 import contextlib
 import random
 import re
+import time
 
 import pytest
 from backed_up_guests import MIB, KnownGuest, damage_a_pack
 from restic_repository import needs_restic
 from restic_servers import Server, needs_rest_and_sftp, serving, serving_sftp
 from three_nodes import TaskFailed, ThreeNodes
+
+from kvorum.backup.places.debts import Twins
+from kvorum.storage.kinds.restic import reader
 
 pytestmark = [needs_restic, needs_rest_and_sftp, pytest.mark.timeout(600)]
 DATA_MIB = 48
@@ -70,3 +74,19 @@ async def test_damage_is_still_found_and_only_it_is_skipped(three_nodes: ThreeNo
     assert await guest.differing_in(101, guest.pieces) == listed and len(listed) == 1
     with pytest.raises(TaskFailed, match="pvesm repair away"):
         await restore(nodes, 102)
+
+
+async def test_a_place_off_site_whose_server_is_down_costs_a_run_no_wait_and_gets_plain_words(
+    three_nodes: ThreeNodes, tmp_path
+) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0="local:0.001")
+    await nodes.call("POST", "/cluster/backup", {"id": "night", "vmid": 100, "schedule": "2099-1-1"})
+    async with serving("rest", tmp_path) as server:
+        await nodes.call("POST", "/kvorum/cluster/offsite", {"storage": "away", **server.settings})
+    began = time.monotonic()
+    task = await nodes.run("POST", "/kvorum/backup-jobs/night/run")
+    assert time.monotonic() - began < reader.DEADLINE_S, "restic has waited for the server"
+    assert task.status == "WARNINGS: 1" and "can't connect to '127.0.0.1'" in task.log
+    (problem,) = await nodes["n1"].service(Twins).problems()
+    assert "place off site: storage 'away': can't connect" in problem.message

@@ -255,7 +255,8 @@ async def test_a_repair_takes_a_file_that_never_arrives_for_no_damage(
     monkeypatch.setattr(Repository, "follow", check)
     monkeypatch.setattr(Repository, "run", lambda *_: "")
     repository = Repository(storage="vault", address="rest:https://nas/a", password="a", folder=str(tmp_path))
-    with contextlib.nullcontext() if is_damage else pytest.raises(StorageError, match=re.escape(reason)):
+    words = re.escape(reason.removeprefix("readFull: "))
+    with contextlib.nullcontext() if is_damage else pytest.raises(StorageError, match=words):
         assert "lack data" in await _repair_data(repository, print)
     assert was_repaired(repository).exists() is is_damage
 

@@ -41,7 +41,7 @@ Details
 =======
 VMID    Name     Status    Time      Size        Filename
 104     web01    ok        1m 20s    7.21 GiB    /nas/104.vma.zst
-105     db01     err       3s        0 B         null
+105     db01     err       3s        0 B         -
 
 Total running time: 1m 23s
 Total size: 7.21 GiB
@@ -49,8 +49,6 @@ Total size: 7.21 GiB
 Logs
 ====
 vzdump 104 105 --storage nas
-
-104: 2026-03-13 21:00:04 INFO: Starting Backup of VM 104 (qemu)
 
 105: 2026-03-13 21:01:24 ERROR: Backup of VM 105 failed - got timeout
 """
@@ -81,9 +79,26 @@ async def test_the_mail_has_the_format_that_mail_filters_expect(tmp_path: Path) 
     assert (first.severity, second.severity) == ("error", "info")
     assert second.title.endswith(": backup successful")
     assert third.title.endswith(": backup failed: got no lock")
-    assert second.message.startswith("Details\n")
+    assert second.message.startswith("Details\n") and GOOD.lines[0] in second.message
     assert third.message.startswith("VM 104, storage 'nas': got no lock\n\nDetails\n")
     assert third.fields == {"type": "vzdump", "hostname": "n1", "job-id": "nightly"}
+
+
+def test_a_failure_leads_with_the_guests_and_shows_only_the_end_of_their_logs() -> None:
+    long = Result(105, "", 1.0, [f"line {number}" for number in range(100)], error="no space")
+    data = event([GOOD, long], Scope(unsaved="the settings are lost"), "", "n1", "").data
+    assert data["failures"] == ["VM 105: no space", "the settings are lost"]
+    assert data["summary"] == "VM 105: no space (and 1 more)"
+    assert str(data["last-lines"]).splitlines() == [f"105: line {number}" for number in range(92, 100)]
+    assert "104: " in str(data["logs"]) and "line 0" in str(data["logs"]), "users' templates rely on it"
+
+
+def test_the_record_gives_up_the_reasons_of_failures_before_it_outgrows_the_store() -> None:
+    failed = overdue.BackupState(last_failure=1.0, failure=overdue.Failure("x" * 400))
+    for count, has_reasons in ((10, True), (2000, False)):
+        states = overdue.decode(overdue.encode(dict.fromkeys(range(count), failed)))
+        assert len(states) == count and states[0].last_failure == 1.0
+        assert (states[0] == failed) == has_reasons
 
 
 def test_guests_with_one_cause_share_a_line_and_the_subject_stays_short() -> None:
@@ -161,7 +176,7 @@ async def test_only_its_own_run_or_one_by_hand_to_its_storage_ends_a_jobs_failur
     await store.write(
         "jobs.cfg", "vzdump: a\n\tstorage nas\n\nvzdump: b\n\tstorage usb\n\nvzdump: c\n\tstorage usb\n"
     )
-    await reporter.record_failure([104], "b")
+    await reporter.record_failure({104: overdue.Failure("no space")}, "b")
     for job, storage in (("a", "nas"), ("c", "usb"), ("", "nas")):
         await reporter.record_success(104, 100.0, Mock(job_id=job, storage=storage), (), 1)
         assert reporter.has_failed(104, "b") and not reporter.has_failed(104, "a")

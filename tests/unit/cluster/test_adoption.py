@@ -168,8 +168,9 @@ async def test_files_that_were_set_aside_are_a_problem_until_their_folder_is_gon
     assert problem.message.endswith(
         "(removed: nodes/n2/qemu-server/300.conf, a, priv/…, priv/… (+1); changed: user.cfg; added: -). "
         "The node has kept its disks (in the timelines of these guests: -; without a guest: "
-        "local:300/vm-300-disk-0.raw)."
+        "local:300/vm-300-disk-0.raw). The cluster lacks these guests of n2: VM 300."
     )
+    assert problem.values["command"] == f"cd {folder}/files && cp --parents {paths[-1]} /etc/pve"
     assert f"On n2, {folder} has" in problem.remedy
     shutil.rmtree(folder)
     assert await set_aside_files.find_problems(store, database) == []

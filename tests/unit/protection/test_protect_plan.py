@@ -176,6 +176,41 @@ def test_a_guest_joins_only_a_job_that_does_exactly_the_same() -> None:
         assert planned(guest(), replace(CLUSTER, backup_jobs=[job(options)])).backup.steps[0].job == joined
 
 
+AWAY = Storage("away", is_shared=True, deduplicates=True, is_offsite=True)
+
+
+def with_offsite(options: str) -> ClusterFacts:
+    return replace(CLUSTER, backup_jobs=[job(f"{options};vmid 7;offsite-storage away")])
+
+
+@pytest.mark.parametrize("joins", [True, False])
+def test_a_guest_gets_the_place_off_site_of_the_other_guests_whether_it_joins_their_job_or_not(
+    joins: bool,
+) -> None:
+    settings = planned(guest()).backup.steps[0].settings | ({} if joins else {"schedule": "sat 03:00"})
+    cluster = with_offsite(";".join(f"{key} {value}" for key, value in settings.items()))
+    one = guest(storages=[LOCAL, NAS, AWAY])
+    backup = planned(one, cluster).backup
+    assert [step.settings["offsite-storage"] for step in backup.steps] == ["away", "away"]
+    assert (backup.steps[0].job, backup.warnings) == ("nightly" if joins else None, [])
+    for choices in ({"has_offsite": False}, {"storage": "away"}):
+        backup = planned(one, cluster, **choices).backup
+        assert "offsite-storage" not in backup.steps[0].settings and not backup.warnings
+
+
+def test_a_guest_that_cannot_get_the_place_off_site_is_told_so() -> None:
+    cluster, storages = with_offsite("storage nas;schedule 02:00"), [NAS, AWAY]
+    barred = replace(cluster, may=lambda path, privilege: path != "/storage/away")
+    for one, facts, code in (
+        (guest(storages=[NAS]), cluster, "offsite-barred"),
+        (guest(storages=storages), barred, "offsite-barred"),
+        (guest("rootfs: local:100/vm-100-disk-0.raw,size=8G", storages=storages), cluster, "offsite-tar"),
+    ):
+        backup = planned(one, facts).backup
+        assert [each.code for each in backup.warnings] == [code]
+        assert not any("offsite-storage" in step.settings for step in backup.steps)
+
+
 @pytest.mark.parametrize(
     ("hours", "failed", "state"), [(9, False, "done"), (9, True, "chosen"), (11, False, "chosen")]
 )

@@ -374,6 +374,13 @@ def test_each_further_place_needs_a_sound_and_recent_copy(
     assert (found.level is Level.FINE) == (not fault)
 
 
+def test_a_new_place_off_site_asks_for_a_run_of_the_job_and_not_for_another_place() -> None:
+    job = NIGHTLY._replace(storage="local", second_node="n2", offsite_storage="nas")
+    record = BackupState(1, LAST, 0, LAST, "local", "n1")
+    found = verdict(stock({"n1/local": [BACKUP], "n2/local": [BACKUP]}), jobs=[job], record=record)
+    assert [(each.code, each.storage) for each in found.backup[1:]] == [("backup-copy-missing", "nas")]
+
+
 def test_a_place_that_no_node_has_probed_yet_is_not_called_offline() -> None:
     found = verdict(
         stock(config=f"{STORAGES}\nrestic: away\n\trepository s3:host/bucket\n\tcontent backup\n"),

@@ -39,3 +39,16 @@ RETRY = "Load(<data/e8db79bae1>, 3145842, 0) returned error, retrying after 552.
 )
 def test_only_a_bad_file_is_damage(address, output, kind):
     assert type(Repository(storage="a", address=address, password="p", folder="/none").error(output)) is kind
+
+
+@pytest.mark.parametrize(
+    ("output", "words"),
+    [
+        (RETRY + 'Get "https://nas/a/keys/": dial tcp 192.0.2.5:443: connect: connection refused', "refused"),
+        (READ + "unexpected HTTP response (503): 503 Service Unavailable", "(503 Service Unavailable)"),
+        (RETRY + 'Head "https://nas/a/config": http2: client conn is closed', "broken off"),
+    ],
+)
+def test_a_bad_line_is_told_without_restics_requests(output, words):
+    message = str(Repository(storage="a", address=REST, password="p", folder="/none").error(output))
+    assert words in message and "https://" not in message and "<data" not in message

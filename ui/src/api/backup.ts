@@ -1,20 +1,16 @@
 /** The requests for a guest's backups. */
 
+import type { Answer, Item } from "./answers";
 import { runOn } from "./backupJobs";
 import { call, type Parameters } from "./client";
 import type { StorageRow, VolumeRow } from "./guest";
 import { callAndRefresh, refreshAll } from "./live";
 import { nodePath } from "./paths";
-import { useQuery } from "./query";
+import { keepPreviousData, useQuery } from "./query";
 import { on } from "./topics";
 
 const POLL_MS = 60_000;
-
-/** A storage, and the node through which the page reads it. */
-export interface BackupLocation {
-  node: string;
-  storage: string;
-}
+const PLAN = "/kvorum/cluster/backup-plan";
 
 export type BackupVolume = VolumeRow;
 
@@ -23,44 +19,32 @@ export interface BackupRow extends BackupVolume {
   node: string;
 }
 
-export interface Backups {
-  /** The backups, newest first. */
-  rows: readonly BackupRow[];
-  /** The storages that do not answer. */
-  silent: readonly BackupLocation[];
-}
+/** One call of vzdump in the server's plan. */
+export type BackupRun = Item<Answer<typeof PLAN>["runs"]>;
 
 /** Returns the storages that accept backups. */
 export const takesBackups = (storages: readonly StorageRow[]): readonly string[] =>
   storages.filter(({ content }) => content.split(",").includes("backup")).map(({ storage }) => storage);
 
-/**
- * Returns the backups on the given storages.
- * If one storage does not answer, the others are still listed.
- */
-export const useBackups = (locations: readonly BackupLocation[]) =>
+/** Returns the guests of which only backups are left, and the storages that don't answer. */
+export const useDeletedGuests = () =>
   useQuery({
-    queryKey: ["backups", locations],
+    queryKey: ["backups", "deleted guests"],
     changedBy: [on.taskEnd, on.storages, on.time],
-    queryFn: async (): Promise<Backups> => {
-      const answers = await Promise.allSettled(locations.map((location) => listBackups(location)));
-      const rows = answers.flatMap((answer) => (answer.status === "fulfilled" ? answer.value : []));
-      const byVolid = new Map<string, BackupRow>();
-      // Several nodes may list the same file if a shared storage is not marked as shared. Keep the first row.
-      for (const row of rows) if (!byVolid.has(row.volid)) byVolid.set(row.volid, row);
-      return {
-        rows: [...byVolid.values()].sort((a, b) => (b.ctime ?? 0) - (a.ctime ?? 0)),
-        silent: locations.filter((_, index) => answers[index]?.status === "rejected"),
-      };
-    },
+    queryFn: () => call("GET", "/kvorum/cluster/deleted-guests"),
     refetchInterval: POLL_MS,
   });
 
-async function listBackups({ node, storage }: BackupLocation): Promise<BackupRow[]> {
-  const path = `${nodePath(node)}/storage/${encodeURIComponent(storage)}/content` as const;
-  const rows = await call("GET", path, { content: "backup" });
-  return rows.map((row) => ({ ...row, node }));
-}
+/** Returns where a backup by hand goes. After a choice of another storage, the last plan stays meanwhile. */
+export const useBackupPlan = (vmids: readonly number[], storage: string | undefined) =>
+  useQuery({
+    queryKey: ["backup jobs", "plan", vmids, storage],
+    changedBy: [on.storages, on.file("jobs.cfg"), on.file("user.cfg"), on.anyGuestFile],
+    queryFn: () => call("GET", PLAN, { vms: vmids.join(), storage }),
+    enabled: vmids.length > 0,
+    placeholderData: keepPreviousData,
+    gcTime: 0,
+  });
 
 /** Returns the mode and the compression of a backup that names neither. A node's vzdump.conf can change them. */
 export function useBackupDefaults(node: string | undefined, storage: string) {

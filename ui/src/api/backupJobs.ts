@@ -14,12 +14,6 @@ export type BackupJob = Having<Row<"/cluster/backup">, "id" | "enabled">;
 export type Uncovered = Row<"/cluster/backup-info/not-backed-up">;
 
 export const useJobs = () => useLive(["backup jobs"], PATH, [on.file("jobs.cfg"), on.file("job-runs.json")]);
-/** Like `useJobs`, for views that users without the right to see jobs open too. */
-export const useJobsIf = (isAllowed: boolean) =>
-  useLive(["backup jobs"], PATH, [on.file("jobs.cfg"), on.file("job-runs.json")], {
-    missing: [],
-    enabled: isAllowed,
-  });
 export const useUncovered = () =>
   useLive(
     ["backup jobs", "uncovered"],

@@ -1585,6 +1585,18 @@ export interface Answers {
       ha_works: 0 | 1;
     };
   };
+  "GET /kvorum/cluster/backup-plan": {
+    data: {
+      storage: string;
+      storages: Array<string>;
+      runs: Array<{
+        node: string;
+        vmids: Array<number>;
+        copies: { [key: string]: string };
+        barred: Array<"second" | "offsite">;
+      }>;
+    };
+  };
   "GET /kvorum/cluster/backup-results": {
     data: Array<{
       id: string;
@@ -1631,6 +1643,63 @@ export interface Answers {
     }>;
   };
   "GET /kvorum/cluster/clock": { data: number };
+  "GET /kvorum/cluster/deleted-guests": {
+    data: {
+      guests: Array<{
+        vmid: number;
+        backups: number;
+        newest: {
+          id: string;
+          kind: "snapshot" | "restore-point" | "last-state" | "disks" | "backup";
+          time: number;
+          places: Array<{
+            node: string;
+            storage?: string;
+            shared?: 0 | 1;
+            volid?: string;
+            protected?: 0 | 1;
+            verification?: {
+              state: "ok" | "failed";
+              time: number;
+              text: string;
+              damaged?: string;
+            };
+          }>;
+          actions: Array<"go-back" | "clone" | "files" | "delete">;
+          size: number;
+          at_most?: 0 | 1;
+          notes?: string;
+          snapshot?: string;
+          parent?: string;
+          memory?: 0 | 1;
+          expires?: number;
+          job?: string;
+          copy?: {
+            copy?: string;
+            kind: "replica" | "restore-point" | "last-state" | "disks" | "unknown" | "primary";
+            node: string;
+            time?: number;
+            disks?: string;
+            lacks?: string;
+            note?: string;
+            remark?: "present" | "foreign" | "orphaned" | "outdated" | "neglected" | "in-sync" | "extra" | "ahead" | "spare" | "doubted" | "differs" | "undone" | "failed" | "undo";
+            job?: string;
+            origin?: "primary" | "job" | "former-job" | "set-aside" | "failover" | "left";
+            primary?: 0 | 1;
+            last?: 0 | 1;
+            newest?: 0 | 1;
+            size?: number;
+            recorded?: string;
+          };
+          in_place?: 0 | 1;
+          earlier?: 0 | 1;
+          detaches?: Array<string>;
+          removed_storages?: Array<string>;
+        };
+      }>;
+      unseen: Array<{ node?: string; storage?: string; reason: "offline" | "silent" }>;
+    };
+  };
   "POST /kvorum/cluster/expected": { data: null };
   "GET /kvorum/cluster/failures": {
     data: Array<{
@@ -1966,7 +2035,7 @@ export interface Answers {
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name" | "offsite-barred" | "offsite-tar";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
@@ -2004,7 +2073,7 @@ export interface Answers {
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name" | "offsite-barred" | "offsite-tar";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };
@@ -2042,7 +2111,7 @@ export interface Answers {
             shortage?: { node: string; storage: string; need: number; free: number };
           };
           warnings: Array<{
-            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name";
+            code: "no-majority" | "same-storage" | "same-node" | "target-offline" | "no-room-for-history" | "large-qcow2" | "shorter-retention" | "no-room-for-restore" | "takes-restore-room" | "full-by-kind" | "full-by-right" | "full-by-program" | "full-by-name" | "offsite-barred" | "offsite-tar";
             message: string;
             value: string;
             shortage?: { node: string; storage: string; need: number; free: number };

@@ -12,7 +12,7 @@ export type Plan = Answer<typeof PATH>;
 
 /** The parameters that the user has set. The server proposes the others. */
 export type Choices = Partial<
-  Record<"replica" | "ha" | "backup" | "incremental" | "restart", 0 | 1> &
+  Record<"replica" | "ha" | "backup" | "incremental" | "offsite" | "restart", 0 | 1> &
     Record<"target" | "mode" | "replica-schedule" | "prune-points", string> &
     Record<"storage" | "prune-backups", string>
 >;

@@ -1,10 +1,8 @@
 /** The dialog that backs a guest up now. */
 
 import { useState } from "react";
-import { backUp, useBackupDefaults } from "../api/backup";
-import { useJobsIf } from "../api/backupJobs";
-import { useStorages } from "../api/guest";
-import { useRights } from "../api/rights";
+import { backUp, useBackupDefaults, useBackupPlan } from "../api/backup";
+import { ReadFailure } from "../errors/Failure";
 import { MountGaps, useMountGaps } from "../guest/MountGaps";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
@@ -12,26 +10,16 @@ import { CheckField, plain, SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Guest } from "../tree/model";
+import { Barred } from "./Barred";
 import { copyTexts } from "./jobForm";
-import { copyOptions, furtherPlaces, usualStorage } from "./places";
 
-export function BackupDialog({
-  guest,
-  storages,
-  onClose,
-}: {
-  guest: Guest;
-  storages: readonly string[];
-  onClose: () => void;
-}) {
+export function BackupDialog({ guest, onClose }: { guest: Guest; onClose: () => void }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [chosen, setStorage] = useState<string>();
-  const may = useRights();
-  const jobs = useJobsIf(may("/", "Sys.Audit"));
-  const rows = useStorages(guest.node).data ?? [];
-  const storage = chosen ?? usualStorage(guest, rows, jobs.data ?? []);
-  const places = furtherPlaces(guest, storage, jobs.data ?? [], may);
+  const { data: plan, error, isPlaceholderData } = useBackupPlan([guest.vmid], chosen);
+  const storage = (isPlaceholderData ? chosen : plan?.storage) ?? "";
+  const places = plan?.runs[0]?.copies ?? {};
   const copies = copyTexts(t.backupJobs, places);
   const [isCopied, setCopied] = useState(true);
   const gaps = useMountGaps(guest);
@@ -46,7 +34,7 @@ export function BackupDialog({
       follow(
         await backUp(guest.node, guest.vmid, {
           storage,
-          ...(isCopied ? copyOptions(places) : {}),
+          ...(isCopied ? places : {}),
           mode,
           "notes-template": template,
           protected: isProtected ? 1 : undefined,
@@ -59,16 +47,17 @@ export function BackupDialog({
       title={t.backup.makeOf(labelOf(guest))}
       attempt={state}
       submit={t.backup.make}
-      ready={storage !== "" && !jobs.isLoading}
+      ready={storage !== "" && !isPlaceholderData}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
-      {storages.length === 0 && <p>{t.backup.noStorage}</p>}
+      {error && <ReadFailure error={error} />}
+      {plan?.storages.length === 0 && <p>{t.backup.noStorage}</p>}
       <SelectField
         id="storage"
         label={t.backup.storage}
         value={storage}
-        options={plain(storages)}
+        options={plain(plan?.storages ?? [])}
         onChange={setStorage}
         error={errors.storage}
       />
@@ -81,6 +70,7 @@ export function BackupDialog({
           onChange={setCopied}
         />
       )}
+      <Barred runs={plan?.runs ?? []} />
       <SelectField
         id="mode"
         label={t.backup.mode}

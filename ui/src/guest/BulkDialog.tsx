@@ -3,13 +3,15 @@
 import { useState, type ReactNode } from "react";
 import { Checkbox } from "@patternfly/react-core";
 import { actOnMany } from "../api/actions";
-import { runOn, useJobsIf } from "../api/backupJobs";
+import { useBackupPlan } from "../api/backup";
+import { runOn } from "../api/backupJobs";
 import { joinErrors } from "../api/client";
 import { changeTags } from "../api/guest";
 import { refreshAll } from "../api/live";
 import { changePool, usePools } from "../api/pools";
 import { useRights } from "../api/rights";
-import { copyOptions, furtherPlaces, jobOf } from "../backup/places";
+import { Barred } from "../backup/Barred";
+import { ReadFailure } from "../errors/Failure";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { plain, SelectField } from "../shell/fields";
@@ -139,51 +141,38 @@ function Migrate(props: FormProps) {
 
 function Backup(props: FormProps) {
   const t = useText();
-  const nodes = props.cluster.nodes.filter(({ name }) => props.guests.some(({ node }) => node === name));
-  const [first = [], ...others] = nodes.map(({ storages }) =>
-    storages
-      .filter(({ available, resource }) => available && resource.content?.includes("backup"))
-      .sort((a, b) => (b.resource.shared ?? 0) - (a.resource.shared ?? 0))
-      .map(({ name }) => name),
-  );
-  const storages = first.filter((name) => others.every((names) => names.includes(name)));
-  const may = useRights();
-  const { data: jobs = [], isLoading } = useJobsIf(may("/", "Sys.Audit"));
   const [chosen, setStorage] = useState<string>();
-  const usual = new Set(props.guests.map((guest) => jobOf(guest, storages, jobs)?.storage));
-  const storage = chosen ?? (usual.size === 1 ? [...usual][0] : undefined) ?? storages[0] ?? "";
-  const copiesOf = (guest: Guest) => copyOptions(furtherPlaces(guest, storage, jobs, may));
+  const { data: plan, error, isPlaceholderData } = useBackupPlan(idsOf(props.guests), chosen);
+  const storage = (isPlaceholderData ? chosen : plan?.storage) ?? "";
   // After an error, a second attempt must not repeat the backups that have begun.
   const [upids] = useState(() => new Map<number, string | undefined>());
   const send = async () => {
-    // One task takes the guests of a node whose jobs copy to the same places.
-    const runs = new Map<string, [Guest, ...Guest[]]>();
-    for (const guest of props.guests.filter(({ vmid }) => !upids.has(vmid))) {
-      const key = JSON.stringify([guest.node, copiesOf(guest)]);
-      runs.set(key, [...(runs.get(key) ?? []), guest] as [Guest, ...Guest[]]);
-    }
+    const runs = (plan?.runs ?? [])
+      .map((run) => ({ ...run, vmids: run.vmids.filter((vmid) => !upids.has(vmid)) }))
+      .filter(({ vmids }) => vmids.length > 0);
     await sendEach(
-      [...runs.values()],
-      ([{ node }]) => node,
-      async (guests) => {
-        const options = { vmid: idsOf(guests).join(), storage, ...copiesOf(guests[0]) };
-        const answer = await runOn(guests[0].node, options);
-        for (const { vmid } of guests) upids.set(vmid, answer.startsWith("UPID:") ? answer : undefined);
+      runs,
+      ({ node }) => node,
+      async ({ node, vmids, copies }) => {
+        const answer = await runOn(node, { vmid: vmids.join(), storage, ...copies });
+        for (const vmid of vmids) upids.set(vmid, answer.startsWith("UPID:") ? answer : undefined);
       },
     );
     return [...upids.values()][0];
   };
   return (
-    <Frame {...props} ready={storage !== "" && !isLoading} send={send}>
+    <Frame {...props} ready={storage !== "" && !isPlaceholderData} send={send}>
+      {error && <ReadFailure error={error} />}
       <SelectField
         id="storage"
         label={t.backup.storage}
         value={storage}
-        options={plain(storages)}
+        options={plain(plan?.storages ?? [])}
         onChange={setStorage}
         hint={t.bulk.backupText}
-        error={storage === "" ? t.bulk.noStorage : undefined}
+        error={plan?.storage === "" ? t.bulk.noStorage : undefined}
       />
+      <Barred runs={plan?.runs ?? []} />
       {!props.guests.every(isVm) && <p>{t.containers.backupRule}</p>}
     </Frame>
   );

@@ -13,14 +13,11 @@ import { Act } from "../shell/parts";
 import type { Route } from "../shell/route";
 import { isLost, isOffline, labelOf, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
 import { awaitsConfirmation, isRecoveredByHa, readHa, vmidOf, waitReason, type HaStatus } from "./model";
-import { hasFailed, Rescued } from "./Rescued";
+import { hasFailed, MAX_BUTTONS, Rescued } from "./Rescued";
 import { useElapsedSeconds, useHaIfUsed } from "./status";
 
 const ConfirmOffDialog = laterDialog(async () => (await import("./dialogs")).ConfirmOffDialog);
 const RecoveryDialog = laterDialog(async () => (await import("../replication/Recovery")).RecoveryDialog);
-
-/** How many guests of one node get a line with a button. The others have that button in their views. */
-const MAX_BUTTONS = 5;
 
 /**
  * The overview also tells of all rescued guests, and a guest's view of that guest.

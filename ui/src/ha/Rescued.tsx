@@ -9,9 +9,12 @@ import { atMost } from "../i18n/units";
 import { RemedyButton } from "../problems/RemedyButton";
 import { Failure, useAttempt } from "../shell/form";
 import { Act } from "../shell/parts";
-import { labelsOf, type Cluster, type Guest } from "../tree/model";
+import { labelOf, labelsOf, type Cluster, type Guest } from "../tree/model";
 
 type Told = Rescue & { guest: Guest };
+
+/** How many guests of one line, or of one node, get a button. The others have it in their views. */
+export const MAX_BUTTONS = 5;
 
 export const hasFailed = ({ resource, state }: Guest): boolean =>
   resource.hastate === "error" && state !== "running";
@@ -51,9 +54,12 @@ export function Rescued({ rescued, cluster }: { rescued: readonly Told[]; cluste
         </div>
       )}
       {[...byFate].map(([fate, alike]) => (
-        <p key={fate}>
-          <strong>{labelsOf(alike.map(({ guest }) => guest))}</strong> {rescueText(alike, t, language)}
-        </p>
+        <div key={fate} className="kv-inline">
+          <p>
+            <strong>{labelsOf(alike.map(({ guest }) => guest))}</strong> {rescueText(alike, t, language)}
+          </p>
+          <StartStopped guests={alike.map(({ guest }) => guest)} cluster={cluster} />
+        </div>
       ))}
       {spares.length > 0 && (
         <Act
@@ -66,6 +72,19 @@ export function Rescued({ rescued, cluster }: { rescued: readonly Told[]; cluste
       <Failure text={failure} />
     </>
   );
+}
+
+/** A rescue starts only the guests that start at boot. Each of the first few others gets a button. */
+function StartStopped({ guests, cluster }: { guests: readonly Guest[]; cluster: Cluster }) {
+  const stopped = guests.filter(({ state }) => state === "stopped").slice(0, MAX_BUTTONS);
+  return stopped.map((guest) => (
+    <RemedyButton
+      key={guest.vmid}
+      remedy={{ kind: "guest", vmid: guest.vmid, action: "start" }}
+      cluster={cluster}
+      subject={guests.length > 1 ? labelOf(guest) : undefined}
+    />
+  ));
 }
 
 /** Returns the sentences that follow the guests' names, with the greatest loss among them. */

@@ -280,6 +280,8 @@ export function stepText(
   switch (code) {
     case "fence-begin":
       return log.lost(node);
+    case "cluster-rescued":
+      return log.rescued(nodes);
     case "fence-ack":
       return log.fenced(node);
     case "recovery-target":

@@ -234,6 +234,8 @@ export const deErrors: ErrorText = {
       "{file} hat einen Fehler in Zeile {line}. Bis Sie ihn beheben, gelten die letzten fehlerfreien Regeln.",
     "ha-no-majority":
       "Fällt {node} aus, startet HA keine VMs, weil die übrigen Knoten keine Mehrheit haben. Grund: {reason}",
+    "not-off-site":
+      "Der Storage {storage} liegt auf den eigenen Knoten des Clusters. Wählen Sie einen neuen Namen, und geben Sie einen Server an.",
     "backup-damaged": "Die Sicherung ist beschädigt oder unvollständig. Wählen Sie eine andere.",
   },
   guestTypes: { qemu: "VM", lxc: "Container" },

@@ -243,6 +243,12 @@ export const deGuest: Shape<typeof enGuest> = {
     failed: (age) => `Vor ${age} fehlgeschlagen`,
     damaged: (age) => `Beschädigt, erkannt vor ${age}`,
     copies: "Auch an die anderen Orte des Jobs kopieren",
+    barred: {
+      second:
+        "Der zweite Ort des Jobs erhält keine Kopie, weil Sie auf seinen Storage nicht schreiben dürfen.",
+      offsite:
+        "Der externe Ort des Jobs erhält keine Kopie, weil Sie auf seinen Storage nicht schreiben dürfen.",
+    },
     kept: "Angeheftet",
     earlier: "Gehört zu einer anderen VM mit dieser ID",
     test: "Testen",

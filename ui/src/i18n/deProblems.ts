@@ -11,6 +11,7 @@ export const deProblems: Shape<typeof enProblems> = {
     severities: { error: "Fehler", warning: "Warnung", notice: "Hinweis" },
     check: "Erneut prüfen",
     show: "Ansehen",
+    log: "Protokoll öffnen",
     showAll: (count) => `Alle ${count} anzeigen`,
     affected: (nodes) => `Betroffen: ${nodes}.`,
     onlyKnown: "Keine neuen Probleme",
@@ -54,7 +55,11 @@ export const deProblems: Shape<typeof enProblems> = {
     "store-down":
       "pve-cluster antwortet auf {node} nicht. Diese Liste kann veraltet sein.|Prüfen Sie „systemctl status pve-cluster“ auf {node}, und starten Sie den Dienst neu.",
     "files-set-aside":
-      "Die Knoten haben getrennt weitergearbeitet, und die Konfiguration des Clusters hat die von {node} ersetzt (entfernt: {removed}; geändert: {changed}; hinzugefügt: {added}). Seine Festplatten hat der Knoten behalten (in der Zeitleiste dieser Gäste: {moved}; ohne Gast: {disks}).|Auf {node} liegen in {folder} seine eigenen Dateien und die vollständige Liste. Kopieren Sie nach /etc/pve, was Sie noch brauchen. Löschen oder verschieben Sie dann den Ordner, damit dieser Eintrag verschwindet.",
+      "Die Knoten haben getrennt weitergearbeitet, und die Einstellungen des Clusters haben die von {node} ersetzt. Der Knoten hat seine Festplatten und eine Kopie seiner Einstellungen behalten.|Sie liegen auf {node} in {folder}. Wenn nichts fehlt, löschen Sie den Ordner; dann verschwindet dieser Eintrag.",
+    "files-set-aside/guests":
+      "Der Cluster hat ohne {node} weitergearbeitet, und ihm fehlen diese Gäste des Knotens: {guests}. Ihre Festplatten und Einstellungen hat der Knoten behalten.|Wenn Sie die Gäste nicht brauchen, löschen Sie {folder}. Um sie zurückzuholen, führen Sie in der Shell von {node} aus: {command}",
+    "files-set-aside/id-taken":
+      "Der Cluster hat ohne {node} weitergearbeitet und die IDs dieser Gäste des Knotens neu vergeben: {guests}. Ihre Festplatten hat der Knoten behalten: {disks}.|Importieren Sie die Festplatten auf {node} in neue Gäste. Die Einstellungen liegen in {folder}. Löschen Sie danach den Ordner; dann verschwindet dieser Eintrag.",
     "settings-key-unsaved":
       "Ein verlorener Cluster lässt sich nur mit der aktuellen Schlüsseldatei wiederherstellen.|Laden Sie sie herunter, und bewahren Sie sie außerhalb des Clusters auf.",
     "settings-paused":
@@ -273,7 +278,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "snapshot-job-failed":
       "Snapshot-Job {job} ist bei {guest} fehlgeschlagen.|Beheben Sie die Ursache. Der Job versucht es beim nächsten Lauf erneut.",
     "backup-failed":
-      "Die letzte Sicherung von {guest} ist fehlgeschlagen.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und sichern Sie die VM erneut.",
+      "Die letzte Sicherung von {guest} ist fehlgeschlagen.|Beheben Sie die Ursache, und sichern Sie den Gast erneut.",
     "backup-overdue":
       "{guest} hat trotz Sicherungsjob keine aktuelle Sicherung.|Sichern Sie die VM jetzt, und prüfen Sie, ob ihr Knoten zur Zeit des Jobs läuft.",
     "backup-test-failed":
@@ -287,7 +292,7 @@ export const deProblems: Shape<typeof enProblems> = {
     "backup-test-failed/damaged":
       "Die neueste Sicherung von {guest} ist beschädigt.|Sichern Sie den Gast erneut. Einen restic-Storage reparieren Sie vorher.",
     "backup-failed/job":
-      "Job {job} konnte {guest} nicht sichern.|Lesen Sie das Protokoll des Tasks, prüfen Sie den Storage des Jobs, und führen Sie den Job erneut aus.",
+      "Job {job} konnte {guest} nicht sichern.|Beheben Sie die Ursache, und führen Sie den Job erneut aus.",
     "backup-overdue/job":
       "Job {job} hat keine aktuelle Sicherung von {guest}.|Führen Sie den Job jetzt aus, und prüfen Sie, ob der Knoten zur Zeit des Jobs läuft.",
     "backup-test-failed/job":
@@ -428,6 +433,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Knoten {node} hat den Storage {storage} ohne {options} eingehängt. Seine VMs können den Schreibzugriff auf ihre Festplatten verlieren, und ein Failover verzögert sich.|Fahren Sie auf {node} alle VMs herunter, die den Storage nutzen, und starten Sie sie, sobald dieser Eintrag verschwunden ist. Entfernen Sie „brl“ aus den Optionen des Storage, falls es dort steht.",
     "backup-copy-failed":
       "Sicherungen des Knotens {node} fehlen an ihrem zweiten Ort.|Beheben Sie die Ursache, oder ändern Sie den Job. Der Knoten holt das dann selbst nach.",
+    "backup-copy-failed/offsite":
+      "Sicherungen des Knotens {node} fehlen an ihrem externen Ort.|Beheben Sie die Ursache, oder ändern Sie den Job. Der Knoten holt das dann selbst nach.",
     "backup-key-missing":
       "Der Storage {storage} hat verschlüsselte Backups, aber keinen Schlüssel. Seine neuen Backups sind deshalb nicht verschlüsselt.|Führen Sie „pvesm set {storage} --encryption-key FILE“ aus. Die Schlüssel, die dieser Cluster benutzt hat, liegen in /etc/pve/priv/storage/old-keys.",
     "sandbox-unavailable":
@@ -628,6 +635,7 @@ export const deProblems: Shape<typeof enProblems> = {
         `Kein anderer Knoten kann ${guest} übernehmen. HA versucht es auf demselben erneut.`,
       gaveUp: (guest, nodes) => `${guest} konnte auf ${nodes} nicht starten. HA hat aufgegeben.`,
       back: (node) => `Knoten ${node} ist wieder online.`,
+      rescued: (nodes) => `Ein Administrator hat den Cluster ohne ${nodes} weiterarbeiten lassen (Rettung).`,
       fenced: (node) =>
         `HA hat sichergestellt, dass auf ${node} kein Gast mehr läuft (Fencing). Seine Gäste durften anderswo starten.`,
       recovered: (guest, from, to) => `HA hat ${guest} von ${from} nach ${to} übernommen.`,

@@ -60,6 +60,7 @@ export const deProtection: ProtectionText = {
     bestHistory: "je Gast passend",
     bestStorage: "je Gast das sicherste",
     bestRetention: "so viele, wie Platz haben",
+    offsite: "Auch an den externen Ort kopieren",
     incremental: "Inkrementell: wenn möglich nur die Änderungen speichern",
     retention: "Aufbewahren",
     retentions: {
@@ -87,6 +88,10 @@ export const deProtection: ProtectionText = {
         `Ohne ${node} haben die anderen Knoten kein Quorum, HA könnte also nichts starten. Fügen Sie erst einen Knoten oder ein QDevice hinzu.`,
       "same-storage": (storage) =>
         `Die Sicherungen liegen neben den Disks auf ${storage}. Ein Defekt kann beides zerstören, und ein volles Storage hält seine Gäste an.`,
+      "offsite-barred": (storage) =>
+        `Die Sicherungen gelangen nicht an den externen Ort, weil Sie auf diesem Knoten nicht auf ${storage} schreiben können.`,
+      "offsite-tar": (storage) =>
+        `Die Sicherungen gelangen nicht an den externen Ort, weil ${storage} von Containern nur inkrementelle Sicherungen annimmt.`,
       "same-node": (node) =>
         `Diese Sicherungen gehen zusammen mit ${node} verloren. Ein Dateiserver ist sicherer.`,
       "shorter-retention": (rules) =>

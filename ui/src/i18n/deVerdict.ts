@@ -32,7 +32,7 @@ export const deVerdict: VerdictText = {
     "backup-second-away": ({ node, cause, age }) =>
       `ihr anderer Ort, ${node || "ein Knoten"}, ${cause}${age && `; die Sicherung dort ist ${age} alt`}`,
     "backup-copy-missing": ({ storage, node, age }) =>
-      `keine aktuelle Sicherung${storage && ` auf ${storage}`}${node && ` (${node})`}${age && `, zuletzt vor ${age}`}`,
+      `keine aktuelle Sicherung${storage && ` auf ${storage}`}${node && ` (${node})`}${age && `, zuletzt vor ${age}`}: Job ausführen`,
     "backup-on-node": () => "auf demselben Knoten wie die Festplatten",
     "backup-leaves-out": ({ names }) => `ohne ${names}`,
     "backup-lacks": ({ names }) => `in der neuesten fehlt ${names}`,

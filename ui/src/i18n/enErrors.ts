@@ -143,6 +143,8 @@ export const enErrors = {
     "last-copy":
       "The replica of job {job} may be all that is left of VM {vmid}, so it was not removed. Recover the VM first.",
     "backup-failed": "The backup of VM {vmids} has failed. The task's log has the reason.",
+    "not-off-site":
+      "Storage {storage} lies on the cluster's own nodes. Choose a new name, and enter a server.",
     "backup-damaged": "The backup is damaged or incomplete. Choose another backup.",
     "ha-no-other-node": "No other node may run {guest}, so HA only restarts it on {node}.",
     "ha-replica-pending": "HA can't start {guest} on another node until a replica is complete.",

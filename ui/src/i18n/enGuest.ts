@@ -238,6 +238,10 @@ export const enGuest = {
     failed: (age: string) => `Failed ${age} ago`,
     damaged: (age: string) => `Damaged, found ${age} ago`,
     copies: "Also copy it to the job's other places",
+    barred: {
+      second: "The job's second place gets no copy, because you may not write to its storage.",
+      offsite: "The job's place off site gets no copy, because you may not write to its storage.",
+    },
     kept: "Pinned",
     earlier: "Belongs to another VM with this ID",
     test: "Test",

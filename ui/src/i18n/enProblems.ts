@@ -11,6 +11,7 @@ export const enProblems = {
     severities: { error: "Error", warning: "Warning", notice: "Notice" },
     check: "Check again",
     show: "Show",
+    log: "Open the log",
     showAll: (count: number) => `Show all ${count}`,
     affected: (nodes: string) => `Affected: ${nodes}.`,
     onlyKnown: "No new problems",
@@ -95,6 +96,7 @@ export const enProblems = {
       triesAgain: (guest: string) => `No other node can take ${guest}, so HA tries the same one again.`,
       gaveUp: (guest: string, nodes: string) => `${guest} could not start on ${nodes}. HA has given up.`,
       back: (node: string) => `Node ${node} is back.`,
+      rescued: (nodes: string) => `An administrator let the cluster continue without ${nodes} (a rescue).`,
       fenced: (node: string) =>
         `HA made sure that node ${node} runs no guest any more (fencing), so its guests could start elsewhere.`,
       recovered: (guest: string, from: string, to: string) => `HA took ${guest} from ${from} to ${to}.`,

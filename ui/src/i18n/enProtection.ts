@@ -55,6 +55,7 @@ export const enProtection = {
     bestHistory: "what suits each guest",
     bestStorage: "the safest for each guest",
     bestRetention: "as many as fit",
+    offsite: "Also copy them to the place off site",
     incremental: "Incremental: store only the changes, where possible",
     retention: "Backups to keep",
     retentions: {
@@ -82,6 +83,10 @@ export const enProtection = {
         `Without ${node}, the other nodes have no quorum, so HA could start nothing. Add a node or a QDevice first.`,
       "same-storage": (storage: string) =>
         `The backups lie beside the disks on ${storage}. One fault can destroy both, and a full storage pauses its guests.`,
+      "offsite-barred": (storage: string) =>
+        `The backups don't get to the place off site, because you can't write to ${storage} on this node.`,
+      "offsite-tar": (storage: string) =>
+        `The backups don't get to the place off site, because ${storage} takes only incremental backups of containers.`,
       "same-node": (node: string) => `These backups are lost together with ${node}. A file server is safer.`,
       "shorter-retention": (rules: string) =>
         `The job keeps fewer backups (${rules}). The usual 14 don't fit.`,

@@ -7,10 +7,12 @@ import ExclamationTriangleIcon from "@patternfly/react-icons/dist/esm/icons/excl
 import InfoCircleIcon from "@patternfly/react-icons/dist/esm/icons/info-circle-icon";
 import { acknowledge } from "../api/problems";
 import { useRights } from "../api/rights";
+import { useSentence } from "../errors/sentences";
 import { useLanguage, useText } from "../i18n/text";
 import { dateAndTime } from "../i18n/units";
 import { Failure, useAttempt } from "../shell/form";
 import { hrefOf, maySee, useRoute } from "../shell/route";
+import { useTaskFocus } from "../tasks/focus";
 import { labelOf, type Cluster } from "../tree/model";
 import { FIRST_COUNT, isAdvice, type Cause } from "./causes";
 import { placeOf, remedyOf, type Problem } from "./model";
@@ -73,6 +75,9 @@ function Row({ cause, cluster }: { cause: Cause; cluster: Cluster }) {
   const all = [...entries, ...consequences];
   // A view that has only consequences names their cause.
   const first = entries[0] ?? (waiting.length > 0 || cause.isProgress ? undefined : consequences[0]);
+  // A translation leaves out the server's reason. If that has the code of an error, the page has words for it.
+  const reason = first?.original === undefined ? undefined : first.reason;
+  const why = useSentence(reason && !(reason.code in t.problemReasons) ? reason : undefined);
   const subject = first && subjectOf(first, cluster);
   const others = listed(entries.slice(1), cluster, subject);
   const hasMore = all.length > (first ? 1 : 0);
@@ -89,7 +94,7 @@ function Row({ cause, cluster }: { cause: Cause; cluster: Cluster }) {
       <div>
         {first && (
           <p>
-            {first.message} {others && t.problems.likewise(others)}
+            {first.message} {why} {others && t.problems.likewise(others)}
           </p>
         )}
         {waiting[0]?.awaits && <p>{t.problems.noReplica(listed(waiting, cluster), waiting[0].awaits)}</p>}
@@ -157,10 +162,17 @@ function Ways({ problem, cluster, subject }: WaysProps) {
   const t = useText();
   const here = hrefOf(useRoute());
   const may = useRights();
+  const { show } = useTaskFocus();
+  const upid = String(problem.values.upid ?? "");
   const [place, remedy] = [placeOf(problem, cluster), remedyOf(problem, cluster)];
   return (
     <>
       {remedy && <RemedyButton key={subject} remedy={remedy} cluster={cluster} subject={subject} />}
+      {upid && may(`/nodes/${upid.split(":")[1] ?? ""}`, "Sys.Audit") && (
+        <Button variant="link" isInline onClick={() => show(upid)}>
+          {t.problems.log}
+        </Button>
+      )}
       {place && hrefOf(place) !== here && (place.view === "storage" || maySee(place, may)) && (
         <a href={hrefOf(place)}>{t.problems.show}</a>
       )}

@@ -1,7 +1,7 @@
 /** Protection → Summary: every guest's backup, replica and HA, the backup jobs, and deleted guests' backups. */
 
-import { useState } from "react";
-import { useBackups, type BackupRow } from "../api/backup";
+import { useState, type ComponentProps } from "react";
+import { useDeletedGuests } from "../api/backup";
 import { useJobs, type BackupJob } from "../api/backupJobs";
 import { useRights } from "../api/rights";
 import { useVerdicts, type Level, type Verdict } from "../api/verdicts";
@@ -28,7 +28,6 @@ import { GuestIcon } from "../tree/icons";
 import { isOffline, labelOf, type Cluster, type Guest } from "../tree/model";
 import { Findings, findingsOf, rankOf, remedyOf, useFindingText, type Part } from "./Findings";
 import { awaitsNode } from "./offer";
-import { allLocations, orphans } from "./orphans";
 import "./protection.css";
 
 export function CoverageTab({ cluster }: { cluster: Cluster }) {
@@ -187,47 +186,41 @@ function DeletedGuests({ cluster }: { cluster: Cluster }) {
   const { t, language } = useLanguage();
   const { deleted: p } = useProtectionText();
   const refusal = useChangeRefusal(cluster);
-  const { reachable, unreachable } = allLocations(cluster);
-  const backups = useBackups(reachable).data;
-  const [restoring, setRestoring] = useState<BackupRow>();
-  const rows = orphans(backups?.rows ?? [], cluster.guests);
-  const silent = [...unreachable, ...(backups?.silent ?? [])];
-  if (rows.length === 0 && silent.length === 0) return null;
+  const { guests = [], unseen = [] } = useDeletedGuests().data ?? {};
+  const [restoring, setRestoring] = useState<ComponentProps<typeof RestoreDialog>["row"]>();
+  if (guests.length === 0 && unseen.length === 0) return null;
+  const placeText = ({ storage = "", node }: { storage?: string; node?: string }) =>
+    node ? `${storage} (${node})` : storage;
   return (
     <Panel title={p.title}>
-      {silent.length > 0 && (
-        <p className="kv-quiet">
-          {p.silent(silent.map(({ node, storage }) => `${storage} (${node})`).join(", "))}
-        </p>
-      )}
-      {rows.length > 0 && (
+      {unseen.length > 0 && <p className="kv-quiet">{p.silent(unseen.map(placeText).join(", "))}</p>}
+      {guests.length > 0 && (
         <SortedTable
-          rows={rows}
+          rows={guests}
           columns={[
-            [t.column.guest, ({ newest }) => `${newest.vmid} ${newest.notes ?? ""}`],
-            [p.newest, ({ newest }) => newest.ctime],
-            [wide(t.column.storage), ({ newest }) => newest.volid.split(":")[0]],
-            [wide(p.count), ({ count }) => count],
+            [t.column.guest, ({ vmid, newest }) => `${vmid} ${newest.notes ?? ""}`],
+            [p.newest, ({ newest }) => newest.time],
+            [wide(t.column.storage), ({ newest }) => newest.places[0]?.storage],
+            [wide(p.count), ({ backups }) => backups],
           ]}
         >
           {(shown) =>
-            shown.map(({ newest, count }) => {
-              const { vmid = 0, node, notes, ctime, volid } = newest;
-              const storage = volid.split(":")[0] ?? "";
+            shown.map(({ vmid, backups, newest: { notes, time, places } }) => {
+              const { node = "", storage = "", volid = "" } = places[0] ?? {};
               return (
                 <tr key={vmid}>
                   <th scope="row">{`${vmid} ${notes?.split("\n")[0] ?? ""}`}</th>
-                  <td>{ctime && dateAndTime(ctime, language)}</td>
+                  <td>{dateAndTime(time, language)}</td>
                   <td className="kv-wide">
-                    <a href={hrefOf({ view: "storage", node, storage })}>{`${storage} (${node})`}</a>
+                    <a href={hrefOf({ view: "storage", node, storage })}>{placeText({ storage, node })}</a>
                   </td>
-                  <td className="kv-wide">{count}</td>
+                  <td className="kv-wide">{backups}</td>
                   <td className="kv-acts">
                     <Act
                       name={t.backup.restore}
                       label={p.restore(vmid)}
                       refused={refusal(`/vms/${vmid}`, "VM.Allocate")}
-                      onClick={() => setRestoring(newest)}
+                      onClick={() => setRestoring({ node, volid, vmid, ctime: time })}
                     />
                   </td>
                 </tr>

@@ -37,7 +37,8 @@ export function findingsOf(verdict: Verdict, part: Part): readonly Finding[] {
 /** Returns the link to where the user mends a finding about the places of backups. */
 export function remedyOf({ code }: Finding): string | undefined {
   if (code === "backup-in-cluster") return OFFSITE_HREF;
-  return code === "backup-beside-disk" ? hrefOf({ view: "datacenter", tab: "backups" }) : undefined;
+  const isOfJob = code === "backup-beside-disk" || code === "backup-copy-missing";
+  return isOfJob ? hrefOf({ view: "datacenter", tab: "backups" }) : undefined;
 }
 
 /** Returns a number that sorts by the worst level. A note counts as fine. */

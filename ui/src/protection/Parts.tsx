@@ -154,7 +154,7 @@ const namesOf = (plans: readonly GuestPlan[], guests: readonly Guest[]): string 
 const getting = (plan: Plan, part: Part, kind: string) =>
   plan.guests.flatMap((guest) =>
     chosenSteps(guest, part).flatMap((step) => (step.kind === kind ? [{ guest, ...step.settings }] : [])),
-  ) as ({ guest: GuestPlan } & Partial<Record<keyof Choices | "schedule", string>>)[];
+  ) as ({ guest: GuestPlan } & Partial<Record<keyof Choices | "schedule" | "offsite-storage", string>>)[];
 
 function ReplicaFields({ guests, plan, choices, onChange }: Props) {
   const t = useText();
@@ -210,6 +210,7 @@ function BackupFields({ plan, choices, onChange }: Props) {
   const [storage = "", ...otherStorages] = new Set(offers.map(([best]) => best));
   const best = otherStorages.length > 0 ? [{ value: "", label: p.bestStorage }] : [];
   const [retention = "", ...others] = new Set(scheduled.map((job) => job["prune-backups"]));
+  const offsite = scheduled.map((job) => job["offsite-storage"]).find(Boolean);
   return (
     <>
       <div className="kv-part-fields">
@@ -234,6 +235,15 @@ function BackupFields({ plan, choices, onChange }: Props) {
         checked={choices.incremental !== 0}
         onChange={(on) => onChange({ ...choices, incremental: on ? undefined : 0 })}
       />
+      {(offsite !== undefined || choices.offsite === 0) && (
+        <CheckField
+          id="offsite"
+          label={p.offsite}
+          description={offsite && `${t.column.storage}: ${offsite}`}
+          checked={choices.offsite !== 0}
+          onChange={(on) => onChange({ ...choices, offsite: on ? undefined : 0 })}
+        />
+      )}
       {tightest(plan.space).map(({ storage, node, backups = 1, need, free, deduplicates, fits }) => {
         const place = node === undefined ? storage : t.backup.on(storage, node);
         const size = bytes(need, language);

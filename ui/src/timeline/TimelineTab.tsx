@@ -53,7 +53,7 @@ export default function TimelineTab({ guest, cluster, refusal }: Props) {
         caveat={hidden ? t.backup.hidden : undefined}
       />
       {dialog === "snapshot" && <TakeDialog guest={guest} onClose={close} />}
-      {dialog === "backup" && <BackupDialog guest={guest} storages={storages} onClose={close} />}
+      {dialog === "backup" && <BackupDialog guest={guest} onClose={close} />}
     </Panel>
   );
 }

@@ -27,13 +27,25 @@ from msgspec.structs import replace
 from kvorum.backup.jobs.coverage import covered
 from kvorum.core import lenient
 from kvorum.core.calendar_event import CalendarEvent
+from kvorum.core.error_codes import Cause
 from kvorum.core.sections import Section
 from kvorum.keep import periods
 from kvorum.tasks.schedule import enabled
 
 FILE = "backup-state.json"
 LONGEST_RUN_S = 12 * 3600.0
+MAX_BYTES_WITH_FAILURES = 512 << 10
+"""A larger file leaves out why backups have failed. Otherwise, it could outgrow the store's limit."""
 _RUNS_COMPARED = 8
+
+
+class Failure(msgspec.Struct, frozen=True, omit_defaults=True):
+    """Why a backup has failed. Never change or remove a stored field name."""
+
+    reason: str
+    upid: str = ""
+    """The task whose log has the details."""
+    cause: Cause | None = None
 
 
 class BackupState(msgspec.Struct, frozen=True):
@@ -61,6 +73,8 @@ class BackupState(msgspec.Struct, frozen=True):
     """For a job: the orders of its last backups that have followed a leap of the clock, or missed runs."""
     late: int = 0
     """For a job: the order of a recent backup that has followed a shorter leap, or 0."""
+    failure: Failure | msgspec.UnsetType = msgspec.UNSET
+    """What is known about ``last_failure``."""
 
     def disks_of(self, backup_time: int) -> tuple[str, ...] | None:
         """Returns ``disks`` if a backup with this time is the last good one. Its name has whole seconds."""
@@ -89,7 +103,15 @@ def decode(data: bytes) -> dict[int, BackupState]:
 
 def encode(states: Mapping[int, BackupState]) -> bytes:
     """Encodes the guests' states as the content of backup-state.json."""
-    return msgspec.json.encode({str(vmid): states[vmid] for vmid in sorted(states)})
+    data = msgspec.json.encode({str(vmid): states[vmid] for vmid in sorted(states)})
+    if len(data) <= MAX_BYTES_WITH_FAILURES:
+        return data
+    return msgspec.json.encode({str(vmid): _without_failure(states[vmid]) for vmid in sorted(states)})
+
+
+def _without_failure(state: BackupState) -> BackupState:
+    jobs = {id: _without_failure(each) for id, each in state.jobs.items()}
+    return replace(state, failure=msgspec.UNSET, jobs=jobs)
 
 
 def updated_states(

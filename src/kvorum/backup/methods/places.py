@@ -13,7 +13,7 @@ from kvorum.storage import Storages, Volume
 class CopiesQuestion(Parameters):
     node: NodeName
     storage: StorageName
-    vmid: Vmid
+    vmid: Vmid | None = Field(None, description="The guest. Default: all guests.")
     first: StorageName = Field(description="The storage to which the job writes first.")
 
 

@@ -33,12 +33,14 @@ from kvorum.core.errors import KvorumError, Unreachable
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
-from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
+from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, Trait, View
 from kvorum.core.reconciler import Reconciler, Signal, running
 from kvorum.core.sections import Section
 from kvorum.interface import TaskLog, Work
 from kvorum.notifications import outages
 from kvorum.storage import Storages, Volume, identities, prune, statistics
+from kvorum.storage.kinds.restic.failures import LineDown
+from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.store import Store
 from kvorum.tasks import TaskRunner, scheduler
 
@@ -49,10 +51,11 @@ RETRY_S = (10.0, 60.0, 600.0, 3600.0)
 BACKUP_COPY_FAILED = ProblemType(
     "backup-copy-failed",
     Severity.WARNING,
-    values="node reason awaits",
+    values="node reason awaits cause",
     message="Backups of node {node} are missing in their second place: {reason}.",
     remedy="Mend the cause, or change the job. The node then catches up by itself.",
     view=View(guest="timeline", datacenter="backups"),
+    cases={"offsite": Case(message="Backups of node {node} are missing in their place off site: {reason}.")},
     traits=Trait.RISKS_DATA,
     manual="backup.md",
 )
@@ -255,7 +258,13 @@ class Twins:
         node, places = self._store.node, {each.debt.place: each for each in failed}
         returned = {each.awaits for each in debts if each.awaits and each.is_busy and not each.is_stalled}
         return [
-            BACKUP_COPY_FAILED.at(Object.cluster(), node=node, reason=each.error, awaits=each.awaits)
+            BACKUP_COPY_FAILED.at(
+                Object.cluster(),
+                node=node,
+                reason=each.error,
+                awaits=each.awaits,
+                cause="offsite" if each.debt.is_offsite else None,
+            )
             for each in places.values()
         ] + [BACKUP_CATCHING_UP.at(Object.cluster(), awaits=other) for other in sorted(returned)]
 
@@ -334,7 +343,8 @@ class Twins:
             try:
                 await self._pay_to(second_place(self._store, self._storages, second), group, log)
             except KvorumError as error:
-                self._fail([each for each in group if not each.error], error)
+                # Those that have just failed have their pause already.
+                self._fail([each for each in group if not each.error or each.due <= clock.now()], error)
                 text = f"{_place_of(group[0].debt)} lacks the backup, and will be tried again: {error}"
                 log.warn(CodedWarning(text, error.cause) if error.cause else text)
             except asyncio.CancelledError:
@@ -350,6 +360,8 @@ class Twins:
             each.awaits = returned
         if returned:
             self.changed.notify()
+        if place.node == self._store.node and isinstance(kind := self._storages.open(entry), ResticStorage):
+            await kind.check_server()
         # The newest backup matters most, but a backup server takes none that is older than its last one.
         for each in reversed(debts) if has_files(entry) else debts:
             if place.node not in ready_nodes(self._store):
@@ -361,6 +373,8 @@ class Twins:
                     and self._open.get(each.debt.key) is each
                 ):
                     await (self._save_settings if each.debt.is_of_settings else self._copy)(each, place, log)
+            except LineDown:  # the other guests and the pruning would each wait for the same server
+                raise
             except (KvorumError, OSError) as error:
                 errors[each.debt.vmid] = error if isinstance(error, KvorumError) else BackupError(str(error))
             if each.debt.vmid in errors:

@@ -20,8 +20,8 @@ class Lister:
     def __init__(self, store: Store, storages: Storages, peers: Peers) -> None:
         self._store, self._storages, self._peers = store, storages, peers
 
-    async def listed(self, place: Place, vmid: int, first: str = "") -> list[Volume]:
-        """Returns a guest's backups in a place. Raises ``KvorumError``.
+    async def listed(self, place: Place, vmid: int | None, first: str = "") -> list[Volume]:
+        """Returns the backups of one or all guests in a place. Raises ``KvorumError``.
 
         ``first`` is a job's first storage. On any other storage, only the copies from there are then listed.
         """

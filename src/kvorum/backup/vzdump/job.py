@@ -14,6 +14,7 @@ from typing import Protocol
 
 from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError
+from kvorum.backup.jobs.overdue import Failure
 from kvorum.backup.places.model import Place
 from kvorum.backup.vzdump import report
 from kvorum.backup.vzdump.guest import GuestBackups
@@ -27,6 +28,7 @@ from kvorum.backup.vzdump.targets import Target
 from kvorum.backup.vzdump.turns import Turn, Turns
 from kvorum.core import task_lines
 from kvorum.core.connection_errors import describe_unexpected
+from kvorum.core.current_task import current_upid
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.interface import TaskLog
@@ -90,6 +92,7 @@ class BackupJobs:
             recipients=job.recipients,
             started=time.time(),
             storage=job.options.storage,
+            upid=current_upid(),
         )
         async with self._runs.noted(run):
             try:
@@ -102,14 +105,14 @@ class BackupJobs:
         results: list[Result] = []
         notify = partial(self._notify_ended, job, results, command, self._reporter.overtaken())
         try:
-            await self._back_up_all(job, command, task_log, who, results)
+            unsaved = await self._back_up_all(job, command, task_log, who, results)
         except asyncio.CancelledError:
             await asyncio.shield(notify("interrupted by signal"))
             raise
         except Exception as error:
             await notify(describe_unexpected(error))
             raise
-        await notify("")
+        await notify("", unsaved)
         if failed := [str(result.vmid) for result in results if not result.file]:
             failure = BackupError("job errors").because(ErrorCode.BACKUP_FAILED, vmids=", ".join(failed))
             raise failure.with_cause(results[0].cause if len(results) == 1 else None)
@@ -121,23 +124,31 @@ class BackupJobs:
         command: str,
         overtaken: Callable[[], set[int]],
         error: str,
+        unsaved: str = "",
     ) -> None:
         try:
-            scope = Scope(job.vmids, job.options.storage)
+            scope = Scope(job.vmids, job.options.storage, unsaved=unsaved)
             await self._reporter.notify_ended(job.recipients, results, command, error, scope)
             saved = {result.vmid for result in results if result.file} | overtaken()
             failed = [vmid for vmid in job.vmids if vmid not in saved]
             if not job.options.job_id:  # a call on the wrong node says nothing about a guest's backups
                 here = (None, self._manager.store.node)
                 failed = [vmid for vmid in failed if self._manager.registry.owner(vmid) in here]
-            await self._reporter.record_failure(failed, job.options.job_id)
+            upid = current_upid()
+            own = {each.vmid: Failure(each.error, upid, each.cause) for each in results}
+            failures = {vmid: own.get(vmid, Failure(error, upid)) for vmid in failed}
+            await self._reporter.record_failure(failures, job.options.job_id)
         except Exception:
             logging.getLogger(__name__).exception("the backup's notification")
 
     async def _back_up_all(
         self, job: BackupJob, command: str, task_log: TaskLog, who: str, results: list[Result]
-    ) -> None:
-        """Back up one guest after the other, and add each result to ``results``."""
+    ) -> str:
+        """Back up one guest after the other, and add each result to ``results``.
+
+        A failure of only the cluster's settings is raised. If guests have failed too, it is returned instead,
+        because it matters less, and mostly has the same cause.
+        """
         log, options = InfoLog(task_log), job.options
         log.line(task_lines.detail(f"starting new backup job: {command}"))
 
@@ -168,10 +179,14 @@ class BackupJobs:
             except BaseException as error:
                 await hook().abort("job-abort", stopped=isinstance(error, asyncio.CancelledError))
                 raise
-        if unsaved:
-            raise BackupError(f"the cluster's settings are not backed up: {unsaved}")
         succeeded = all(result.file for result in results)
+        unsaved = unsaved and f"the cluster's settings are not backed up: {unsaved}"
+        if unsaved and succeeded:
+            raise BackupError(unsaved)
+        if unsaved:
+            log.warn(unsaved)  # the last error of the log stands for the task
         log.line(task_lines.detail(f"Backup job finished {'successfully' if succeeded else 'with errors'}"))
+        return unsaved
 
     async def _back_up_settings(self, job: BackupJob, log: InfoLog) -> str:
         """Returns the error, or "". The guests' copies and the hook script must not suffer from it."""

@@ -18,6 +18,8 @@ MAX_LINES = 4000
 
 Each guest may use at least 20 lines, so a very large job can exceed the budget.
 """
+LAST_LINES = 8
+"""How many log lines of each failed guest the built-in text shows."""
 MAX_NAMED, MAX_SUMMARY = 3, 160
 """How many guests a failure names, and how many of its characters the subject gets."""
 DeliveryMethod = Literal["mail", "matchers"]
@@ -57,6 +59,8 @@ class Scope(NamedTuple):
     storage: str = ""
     containers: Container[int] = ()
     """Tells the containers from the VMs."""
+    unsaved: str = ""
+    """Why the cluster's settings are not backed up, if guests have failed too."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -103,15 +107,13 @@ def event(
     """Returns the notification for a job that has ended. ``error`` is set if the job as a whole failed."""
     failed = bool(error) or any(not result.file for result in results)
     max_lines = max(20, MAX_LINES // max(1, len(results)))
-    logs = "\n\n".join(
-        "\n".join(f"{result.vmid}: {line}" for line in _shortened(result.lines, max_lines))
-        for result in results
-    )
+    logs = _joined({each.vmid: _shortened(each.lines, max_lines) for each in results})
+    last_lines = _joined({each.vmid: each.lines[-LAST_LINES:] for each in results if not each.file})
     guests = [
         {
             "vmid": result.vmid, "name": result.name, "status": "ok" if result.file else "err",
-            "seconds": result.seconds, "size": result.size, "file": result.file or "null",
-            "time": result.seconds, "filename": result.file or "null",
+            "seconds": result.seconds, "size": result.size, "file": result.file or "-",
+            "time": result.seconds, "filename": result.file or "-",
         }
         for result in results
     ]  # fmt: skip
@@ -136,8 +138,13 @@ def event(
             "total-size": sum(result.size for result in results),
             "command": command,
             "logs": logs,
+            "last-lines": last_lines,
         },
     )
+
+
+def _joined(logs: Mapping[int, Sequence[str]]) -> str:
+    return "\n\n".join("\n".join(f"{vmid}: {line}" for line in lines) for vmid, lines in logs.items())
 
 
 def _failures(results: Sequence[Result], scope: Scope, error: str) -> list[str]:
@@ -158,7 +165,7 @@ def _failures(results: Sequence[Result], scope: Scope, error: str) -> list[str]:
         parts = (", ".join(guests[:MAX_NAMED]) + more, scope.storage and f"storage '{scope.storage}'")
         subject = ", ".join(filter(None, parts))
         lines.append(f"{subject}: {cause}" if subject else cause)
-    return lines
+    return [*lines, scope.unsaved] if scope.unsaved else lines
 
 
 def _summary(failures: Sequence[str]) -> str:

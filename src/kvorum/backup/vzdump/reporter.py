@@ -7,10 +7,11 @@ import logging
 import time
 from collections.abc import Callable, Mapping, Sequence
 
+from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
 from kvorum.backup.jobs import backup_jobs
-from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, leaps_after
+from kvorum.backup.jobs.overdue import FILE, BackupState, Failure, decode, encode, leaps_after
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.notice import Recipients, Result, Scope, event
@@ -21,8 +22,10 @@ from kvorum.core.sections import Section
 from kvorum.guests.registry import containers
 from kvorum.notifications.notifier import Notifier
 from kvorum.store import Edit, Store, edit_files
+from kvorum.tasks.log_file import one_line
 
 log = logging.getLogger(__name__)
+MAX_REASON = 400
 
 
 class BackupReporter:
@@ -49,14 +52,17 @@ class BackupReporter:
             for id in states.keys() & jobs.keys()
         }
         await self._record(
-            [vmid], options.job_id, leaps, last_success=start_time, last_failure=0.0, ended=time.time(),
-            storage=options.storage, node=self._store.node, disks=disks, order=order,
+            {vmid: UNSET}, options.job_id, leaps, last_success=start_time, last_failure=0.0,
+            ended=time.time(), storage=options.storage, node=self._store.node, disks=disks, order=order,
         )  # fmt: skip
 
-    async def record_failure(self, vmids: Sequence[int], job: str) -> None:
-        """Record that the backups of these guests have just failed. ``job`` is empty for a run by hand."""
-        if vmids:
-            await self._record(vmids, job, {}, last_failure=time.time())
+    async def record_failure(self, failures: Mapping[int, Failure], job: str) -> None:
+        """Record why the backups of some guests have just failed. ``job`` is empty for a run by hand."""
+        short = {
+            vmid: replace(each, reason=one_line(each.reason)[:MAX_REASON]) for vmid, each in failures.items()
+        }
+        if short:
+            await self._record(short, job, {}, last_failure=time.time())
 
     def overtaken(self) -> Callable[[], set[int]]:
         """Returns a function that lists the guests that other nodes have backed up since this call.
@@ -81,7 +87,11 @@ class BackupReporter:
         return bool(state.last_failure or state.jobs.get(job, state).last_failure)
 
     async def _record(
-        self, vmids: Sequence[int], job: str, leaps: Mapping[str, Mapping[str, object]], **fields: object
+        self,
+        failures: Mapping[int, Failure | UnsetType],
+        job: str,
+        leaps: Mapping[str, Mapping[str, object]],
+        **fields: object,
     ) -> None:
         def change(edit: Edit) -> None:
             file = edit.original(FILE)
@@ -89,15 +99,15 @@ class BackupReporter:
             jobs = {id: each.options.get("storage") for id, each in backup_jobs(self._store).items()}
             # A run by hand counts for the jobs that write to the same storage.
             ids = [job] if job else [id for id in jobs if jobs[id] and jobs[id] == fields.get("storage")]
-            for vmid in vmids:
+            for vmid, failure in failures.items():
                 state = states.get(vmid, BackupState())
                 own = {
-                    id: replace(state.jobs.get(id, BackupState()), **fields)
+                    id: replace(state.jobs.get(id, BackupState()), failure=failure, **fields)
                     for id in ids
                     if job or id in state.jobs
                 }
                 own |= {id: replace(own[id], **leaps[id]) for id in own.keys() & leaps.keys()}
-                states[vmid] = replace(state, jobs={**state.jobs, **own}, **fields)
+                states[vmid] = replace(state, jobs={**state.jobs, **own}, failure=failure, **fields)
             edit.write(FILE, encode(states))
 
         try:
@@ -105,7 +115,7 @@ class BackupReporter:
         except KvorumError as error:
             log.warning(
                 "can't record the backup of %s in '%s': %s",
-                named(vmids, containers(self._store.guests())),
+                named([*failures], containers(self._store.guests())),
                 FILE,
                 error,
             )
@@ -124,16 +134,22 @@ class BackupReporter:
         await self.notify_ended(recipients, [], f"vzdump --job-id {job.id}", reason, scope)
 
     async def report_interrupted(
-        self, recipients: Recipients, vmids: Sequence[int], command: str, started: float, storage: str
+        self,
+        recipients: Recipients,
+        vmids: Sequence[int],
+        command: str,
+        started: float,
+        storage: str,
+        upid: str = "",
     ) -> None:
         """Report a job that a power cut or a crash has ended. ``started`` is its start, in Unix seconds."""
         file = self._store.read(FILE)
         states = decode(file.data) if file is not None else {}
         missed = [vmid for vmid in vmids if states.get(vmid, BackupState()).last_success < started]
         reason = "interrupted by a restart of the node or of pvedaemon"
+        await self.record_failure(dict.fromkeys(missed, Failure(reason, upid)), recipients.job_id)
         if missed:
             reason += f"; not backed up: {named(missed, containers(self._store.guests()))}"
-        await self.record_failure(missed, recipients.job_id)
         await self.notify_ended(recipients, [], command, reason, Scope(missed, storage))
 
     async def notify_ended(

@@ -28,6 +28,7 @@ class Run(msgspec.Struct, frozen=True, kw_only=True):
     started: float
     """The job's start, in Unix seconds."""
     storage: str = ""
+    upid: str = ""
 
 
 class Runs:
@@ -64,6 +65,6 @@ class Runs:
     async def _finish(self, run: Run) -> None:
         if run not in self._reported:
             await self._reporter.report_interrupted(
-                run.recipients, run.vmids, run.command, run.started, run.storage
+                run.recipients, run.vmids, run.command, run.started, run.storage, run.upid
             )
             self._reported.add(run)

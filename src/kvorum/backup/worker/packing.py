@@ -52,7 +52,8 @@ def pack(job: Pack, report: SendReport) -> Packed:
         size = partial.stat().st_size
         publish(job)
     except OSError as error:
-        partial.unlink(missing_ok=True)
+        with contextlib.suppress(OSError):  # it would hide the cause, such as a read-only storage
+            partial.unlink()
         raise BackupError(f"can't write '{archive}': {error.strerror}") from None
     except BaseException:
         partial.unlink(missing_ok=True)

@@ -8,13 +8,14 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import shlex
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import CONFIG_PATH
-from kvorum.core.problems import Object, Problem, ProblemType, Severity, View
+from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, View
 from kvorum.core.reconciler import Reconciler
 from kvorum.guests.config.references import volume_references
 from kvorum.guests.configs import parse_config
@@ -36,13 +37,31 @@ LOOK_S = 2.0
 FILES_SET_ASIDE = ProblemType(
     "files-set-aside",
     Severity.WARNING,
-    values="node folder removed changed added moved disks",
+    values="node folder removed changed added moved disks guests command cause",
     message="The nodes went on separately, and the cluster's configuration has replaced that of node {node} "
     "(removed: {removed}; changed: {changed}; added: {added}). The node has kept its disks (in the "
-    "timelines of these guests: {moved}; without a guest: {disks}).",
+    "timelines of these guests: {moved}; without a guest: {disks}).{of_guests}",
     remedy="On {node}, {folder} has the node's own files and the full list. Copy what you still need to "
     "/etc/pve. Then delete the folder or move it elsewhere, which ends this entry.",
+    page_message="The nodes went on separately, and the cluster's settings have replaced those of node "
+    "{node}. That node has kept its disks, and a copy of its own settings.",
+    page_remedy="They are in {folder} on {node}. Delete the folder if you miss nothing, which ends this "
+    "entry.",
     view=View(node="shell"),
+    cases={
+        "guests": Case(
+            page_message="The cluster went on without node {node}, and lacks these guests of that node: "
+            "{guests}. The node has kept their disks and settings.",
+            page_remedy="If you don't need them, delete {folder}. To get them back, run this in the shell of "
+            "{node}: {command}",
+        ),
+        "id-taken": Case(
+            page_message="The cluster went on without node {node}, and has given the ids of these guests of "
+            "that node to others: {guests}. The node has kept their disks: {disks}.",
+            page_remedy="Import each disk into a new guest on {node}. The settings are in {folder}. Then "
+            "delete that folder, which ends this entry.",
+        ),
+    },
     manual="quorum.md",
 )
 
@@ -58,6 +77,20 @@ class FormerGuest:
     """The identity that the guest had, or ``None`` if the cluster has the same one."""
     has_stayed: bool
     """Whether the other history had the guest on this node too."""
+
+    @property
+    def label(self) -> str:
+        """The guest's id and name, such as ``VM 100 (web)``."""
+        try:
+            config = parse_config(self.vmid, self.config, self.path)
+        except KvorumError:
+            return str(self.vmid)
+        return config.label if config.name in ("", config.label) else f"{config.label} ({config.name})"
+
+    def files(self, removed: Iterable[str]) -> list[str]:
+        """Returns the paths that bring the guest back, its configuration last. HA's records stay behind."""
+        own = (path for path in removed if Path(path).stem == str(self.vmid) and not path.startswith("ha/"))
+        return [*(path for path in own if not CONFIG_PATH.fullmatch(path)), self.path]
 
     def exists(self, store: Store) -> bool:
         """Returns whether the cluster has this guest, and not just another one with its id."""
@@ -124,6 +157,9 @@ def _problem(
     moved = _summary([str(guest.vmid) for guest in former if guest.has_last_state(store)])
     disks = _summary([volume for guest in former for volume in guest.left_volumes(store)])
     cluster = Object.cluster()  # the paths name the guests of all nodes
+    lacking = [guest for guest in former if guest.path in gone]
+    free = [guest for guest in lacking if str(guest.vmid) not in store.guests()]
+    guests = _summary([guest.label for guest in free or lacking]) if lacking else None
     return FILES_SET_ASIDE.at(
         cluster,
         node=node,
@@ -133,7 +169,17 @@ def _problem(
         added=added,
         moved=moved,
         disks=disks,
+        guests=guests,
+        of_guests=f" The cluster lacks these guests of {node}: {guests}." if lacking else "",
+        cause="guests" if free else "id-taken" if lacking else None,
+        command=_bringing_back(folder, differences, free) if free else None,
     )
+
+
+def _bringing_back(folder: Path, differences: set_aside.Differences, guests: Sequence[FormerGuest]) -> str:
+    """Returns the command that brings the first few guests back. The entry then names the next ones."""
+    paths = [path for guest in guests[:_PATHS_SHOWN] for path in guest.files(differences.removed)]
+    return f"cd {shlex.quote(str(folder / set_aside.FILES))} && cp --parents {shlex.join(paths)} /etc/pve"
 
 
 def _summary(paths: Sequence[str], gone: Collection[str] = ()) -> str:

@@ -12,6 +12,7 @@ import contextlib
 import re
 import time
 from collections.abc import Collection, Iterable, Sequence
+from functools import partial
 
 import msgspec
 from msgspec.structs import replace
@@ -23,7 +24,7 @@ from kvorum.core.reconciler import Reconciler
 from kvorum.guests.registry import owners
 from kvorum.guests.status.statistics import read_records
 from kvorum.ha.fencing.departure import shutdown_record_path
-from kvorum.store import Membership, Store, absences
+from kvorum.store import Membership, Store, absences, rescue_marker
 from kvorum.store.cluster_files import RemovedGuest
 from kvorum.store.edits import Edit, edit_files
 
@@ -36,6 +37,8 @@ WRITE_S = 1.0
 """Seconds for which entries are gathered, so that a failover of many guests causes few writes."""
 LOST, CUT_OFF, BACK, HA = "lost", "cut-off", "back", "ha"
 """The kinds of entries."""
+RESCUE = "cluster-rescued"
+"""The code of the entry about a rescue. Its kind is ``HA``, whose text every release can show."""
 _HA_PREFIX = "HA: "
 _HA_LOST = re.compile(r"node \S+ is lost;")
 
@@ -117,7 +120,22 @@ def with_entries(
     return sorted(entries, key=lambda entry: entry.time)
 
 
+def of_rescue(rescue: rescue_marker.Rescue | None) -> list[Entry]:
+    """Returns the entry about the rescue that absent nodes have missed, if there is one."""
+    if rescue is None or rescue.time == rescue_marker.UNKNOWN:
+        return []
+    nodes = ", ".join(rescue.absent)
+    text = f"An administrator let the cluster continue without {nodes} (a rescue)."
+    return [Entry(rescue.time, HA, text=text, cause=Cause(code=RESCUE, values={"nodes": nodes}))]
+
+
+def _is_rescue(entry: Entry) -> bool:
+    return entry.cause is not None and entry.cause["code"] == RESCUE
+
+
 def _is_known(report: Entry, entries: Collection[Entry]) -> bool:
+    if _is_rescue(report):  # some of its nodes may be back by now
+        return any(_is_rescue(entry) and entry.time == report.time for entry in entries)
     if report.kind == HA:
         return report in entries
     recent = [entry for entry in entries if entry.lasts or entry.time >= report.time]
@@ -134,7 +152,9 @@ class FailureHistory:
         """For each node that has just gone offline: when its grace ends, and the entry to record then."""
         self._reports: list[Entry] = []
         self._online = set[str]()
-        self.watcher = Reconciler("lost nodes", self._watch, on=[store.watch_membership])
+        self.watcher = Reconciler(
+            "lost nodes", self._watch, on=[store.watch_membership, partial(rescue_marker.changes, store)]
+        )
         self.writer = Reconciler("the history of failures", self._write, retry_s=write_s)
 
     def note_ha(self, line: str) -> None:
@@ -178,7 +198,8 @@ class FailureHistory:
     def _add_reports(self, edit: Edit) -> int:
         """Returns how many reports the edit covers."""
         history = parse(edit.text(FILE))
-        entries = with_entries(history, self._reports, self._store.membership, round(time.time(), 3))
+        reports = [*self._reports, *of_rescue(rescue_marker.pending(self._store))]
+        entries = with_entries(history, reports, self._store.membership, round(time.time(), 3))
         if entries != history:
             edit.write(FILE, format_entries(entries))
         return len(self._reports)

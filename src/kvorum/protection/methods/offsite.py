@@ -8,6 +8,7 @@ from urllib.parse import quote
 from pydantic import Field
 
 from kvorum.backup.jobs import backup_jobs
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import (
     Boolean,
@@ -107,7 +108,10 @@ def _jobs(ctx: Context, p: OffsiteParameters) -> list[str]:
 def _new_storage(ctx: Context, p: OffsiteParameters) -> dict[str, object]:
     """Returns the request that adds the storage, or nothing if it exists. Raises ``ParameterError``."""
     given = p.model_dump(include=set(_NEW_ONLY), by_alias=True, exclude_none=True)
-    if any(entry.id == p.storage for entry in ctx.service(Storages).config().entries):
+    if entry := next((each for each in ctx.service(Storages).config().entries if each.id == p.storage), None):
+        if not entry.shared:  # a shared folder is the mount of a server, which may stand anywhere
+            message = f"storage '{p.storage}' lies on the cluster's own nodes; give a new name, and a server"
+            raise ParameterError({"storage": message}).because(ErrorCode.NOT_OFF_SITE, storage=p.storage)
         if given:
             message = f"storage '{p.storage}' exists; leave this out, or change it with 'pvesm set'"
             raise ParameterError({next(iter(given)): message})

@@ -113,6 +113,9 @@ class ProtectParameters(Parameters):
         alias="second-copy",
         description="Let a new job whose storage is not shared keep each backup on a second node too.",
     )
+    offsite: Boolean = Field(
+        True, description="Copy the backups to the place off site that the other backup jobs have."
+    )
     test: Boolean = Field(
         True,
         description=(
@@ -222,6 +225,6 @@ async def _checked(ctx: Context, p: ProtectParameters) -> tuple[list[int], Choic
         wanted={part: value for part, value in parts.items() if value is not None},
         target=p.target or "", replica_settings=settings, storage=p.storage or "",
         backup_schedule=p.backup_schedule, retention=p.prune_backups or "", bwlimit_kib_s=p.bwlimit,
-        tests=p.test, restarts=p.restart, has_twins=p.second_copy,
+        tests=p.test, restarts=p.restart, has_twins=p.second_copy, has_offsite=p.offsite,
         prune_points=p.prune_points or "", is_incremental=p.incremental,
     )  # fmt: skip

@@ -41,7 +41,7 @@ ObstacleCode = Literal[
 WarningCode = Literal[
     "no-majority", "same-storage", "same-node", "target-offline", "no-room-for-history",
     "large-qcow2", "shorter-retention", "no-room-for-restore", "takes-restore-room",
-    "full-by-kind", "full-by-right", "full-by-program", "full-by-name",
+    "full-by-kind", "full-by-right", "full-by-program", "full-by-name", "offsite-barred", "offsite-tar",
 ]  # fmt: skip
 
 
@@ -69,6 +69,8 @@ class Choices:
     """Whether a new job on a local storage keeps each backup on a second node too."""
     second_node: str = ""
     """That node. If it is empty, each run takes the next one."""
+    has_offsite: bool = True
+    """Whether a new job copies to the place off site that the other jobs have."""
     restarts: bool = True
     """Whether a running container is restarted if its replication needs that."""
     is_settled: bool = False

@@ -53,7 +53,14 @@ from kvorum.protection.setup.model import (
     Shortage,
     Step,
 )
-from kvorum.protection.setup.storages import adding, backup_storage, has_disks, incremental_in, ranked
+from kvorum.protection.setup.storages import (
+    adding,
+    backup_storage,
+    has_disks,
+    incremental_in,
+    offsite_for,
+    ranked,
+)
 from kvorum.protection.verdict import worst
 from kvorum.replication.records.config import SYNC, Job
 from kvorum.storage import prune
@@ -408,6 +415,8 @@ def _backup_steps(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) ->
     settings |= {"second-node": choices.second_node or AUTO} if holders else {}
     if job is None:
         settings["settings"] = "1"
+        if choices.has_offsite and isinstance(offsite := offsite_for(guest, cluster, storage), Storage):
+            settings["offsite-storage"] = offsite.id
     steps = [adding(guest, storage)] if storage.is_new else []
     steps += [] if job is not None else _new_job(guest, cluster, choices, settings, holders)
     if job is not None:
@@ -484,6 +493,7 @@ def _new_job(
     joined = next((job.id for job in cluster.backup_jobs if does_the_same(job)), None)
     place = _place(settings["storage"], holders)
     text = f"schedule backups {place} at '{choices.backup_schedule}', with {settings['prune-backups']}"
+    text += f", copy them to {settings['offsite-storage']}" if "offsite-storage" in settings else ""
     text += f", and test them every {TEST_DAYS} days" if "restore-test" in settings else ""
     return [
         *steps,
@@ -633,8 +643,13 @@ def _cautions(part: Part, guest: GuestFacts, cluster: ClusterFacts, choices: Cho
         if choices.is_incremental and guest.backup_job is None:
             incremental = incremental_in(guest, cluster, storage)
             cautions += [incremental] if isinstance(incremental, Caution) else []
+        is_copied = guest.backup_job is not None and "offsite-storage" in guest.backup_job.options
+        if choices.has_offsite and guest.backup_job is None:
+            offsite = offsite_for(guest, cluster, storage)
+            cautions += [offsite] if isinstance(offsite, Caution) else []
+            is_copied = isinstance(offsite, Storage)
         has_second_storage = guest.backup_job is not None and "second-storage" in guest.backup_job.options
-        is_single = not (has_second_storage or _holders(guest, cluster, choices, storage))
+        is_single = not (is_copied or has_second_storage or _holders(guest, cluster, choices, storage))
         if is_single and has_disks(guest, storage):
             name = storage.base or storage.id
             message = f"the backups lie beside the disks on '{name}', so one fault can destroy both"

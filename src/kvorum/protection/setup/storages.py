@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from dataclasses import replace
 
+from kvorum.core.guest_types import GuestType
 from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage
 from kvorum.protection.setup.model import (
     RESTIC_SUFFIX,
@@ -71,6 +73,30 @@ def incremental_in(guest: GuestFacts, cluster: ClusterFacts, storage: Storage) -
     if restic.is_new and id in cluster.storage_ids:
         return _full("full-by-name", "storage '{}' exists, but is disabled or lies elsewhere", id)
     return restic
+
+
+def offsite_for(guest: GuestFacts, cluster: ClusterFacts, first: Storage) -> Storage | Caution | None:
+    """Returns the place off site for a new job that writes to ``first``, or why the guest can't have one.
+
+    That is the place which most jobs have. Returns ``None`` if no job has one.
+    """
+    named = Counter(job.options.get("offsite-storage", "") for job in cluster.backup_jobs)
+    found = [_as_offsite(name, guest, cluster, first) for name, _ in named.most_common() if name]
+    if first.id in named:  # the backups are off site from the start
+        return None
+    return min(found, key=lambda each: isinstance(each, Caution), default=None)
+
+
+def _as_offsite(name: str, guest: GuestFacts, cluster: ClusterFacts, first: Storage) -> Storage | Caution:
+    place = next((each for each in guest.storages if each.id == name), None)
+    start = f"the backups don't get to the place off site, '{name}', because"
+    if place is None or not cluster.may(f"/storage/{name}", "Datastore.AllocateSpace"):
+        message = f"{start} you can't write to it on node '{guest.node}'"
+        return Caution(code="offsite-barred", message=message, value=name)
+    if guest.config.type is GuestType.CONTAINER and place.deduplicates and not first.deduplicates:
+        message = f"{start} it can't take a container's tar archive; choose incremental backups"
+        return Caution(code="offsite-tar", message=message, value=name)
+    return place
 
 
 def _full(code: WarningCode, reason: str, value: str) -> Caution:

@@ -29,6 +29,11 @@ _BAD_LINE = re.compile(
     r'|server closed idle|http2: |transport connection broken|": (unexpected )?EOF|response \(50[234]\)',
     re.IGNORECASE,
 )
+_PLAIN_FAULT = re.compile(
+    r"connection (reset|refused|timed out)|no route to host|network is unreachable|no such host"
+    r"|unexpected EOF|(?<=response \(50[234]\): )50[234][ A-Za-z]{0,30}",
+    re.IGNORECASE,
+)
 _BAD_CONTENT = re.compile(
     r"ciphertext verification failed|(decrypting|decompressing) blob .{1,200} failed"
     r"|(invalid|wrong) data returned|invalid hash"
@@ -143,6 +148,12 @@ def is_bad_login(line: str) -> bool:
 def shows_bad_line(lines: list[str]) -> bool:
     """Returns whether anything in a run's output points to the connection."""
     return any(_BAD_LINE.search(line) for line in lines)
+
+
+def line_fault(lines: list[str]) -> str:
+    """Returns what is wrong with the connection in a few words, without restic's requests and file names."""
+    found = next(filter(None, map(_PLAIN_FAULT.search, reversed(lines))), None)
+    return found[0] if found else "it has broken off, or the server is silent"
 
 
 def shows_bad_file(line: str, *, is_http: bool) -> bool:

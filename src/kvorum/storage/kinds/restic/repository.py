@@ -259,7 +259,7 @@ class Repository(msgspec.Struct, frozen=True, kw_only=True):
         if failures.shows_bad_line(lines) or (
             self.is_http and cause.endswith("EOF") and "short" not in cause
         ):
-            reason = failures.without_retry(cause)
+            reason = failures.line_fault(lines)
             return LineDown(f"{prefix}: the connection to '{server.host}' has failed ({reason})")
         return None
 

@@ -215,9 +215,17 @@ class ResticStorage(BackupStorage[Snapshot]):
                 with contextlib.suppress(StorageError, OSError, ValueError):  # then restic's own key stays
                     await asyncio.to_thread(own_password.make_key_cheap, folder, drawn, repository.run)
 
+    async def check_server(self) -> None:
+        """Raise ``StorageError`` at once if a REST or S3 server is down. restic would try for minutes."""
+        repository, server = self.repository, self.repository.server
+        if server is not None and server.scheme != "sftp":
+            asking = partial(line.obstacle, server, repository.fingerprint, repository.connect_s)
+            if obstacle := await asyncio.to_thread(asking):
+                raise StorageError(f"storage '{self.id}': {obstacle}")
+
     async def _read_config(self) -> None:
         """The first error ends the attempt."""
-        repository, server = self.repository, self.repository.server
+        repository = self.repository
 
         def stop_at_retry(text: str) -> None:
             if is_retry(text):
@@ -226,10 +234,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         programs.require("restic")
         try:
             async with asyncio.timeout(CONNECT_DEADLINE_S):
-                if server is not None and server.scheme != "sftp":
-                    asking = partial(line.obstacle, server, repository.fingerprint, repository.connect_s)
-                    if obstacle := await asyncio.to_thread(asking):
-                        raise StorageError(f"storage '{self.id}': {obstacle}")
+                await self.check_server()
                 await repository.follow("cat", "config", "--no-lock", log=stop_at_retry)
         except TimeoutError:
             raise repository.silence() from None
