@@ -25,7 +25,7 @@ from kvorum.node.updates.service import Updates
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
-from kvorum.store import absences
+from kvorum.store import Edit, absences
 
 MAC = "02:00:5e:00:53:02"
 STEP_S = 10.0
@@ -53,6 +53,7 @@ class Home:
         cluster.patch.setattr(Notifier, "_render", lambda own, event: render(own, self._noted(event)))
         cluster.patch.setattr(ServiceControl, "power", lambda control, target: self._power(control, target))
         cluster.patch.setattr(Alarms, "arm", lambda _, seconds, *rest: self._arm(seconds, rest[-1]))
+        cluster.patch.setattr(Alarms, "can_wake", lambda *_: any(self.armed))
         cluster.patch.setattr(Updates, "refresh_work", lambda *_, **__: Work("aptupdate", "", AsyncMock()))
         cluster.patch.setattr(wake, "send", self._send)
 
@@ -96,9 +97,10 @@ class Home:
         cluster.patch.setattr(cluster, "set_online", set_online)
 
     async def apply_votes(self, *_: object) -> list[str]:
-        """Stands in for Corosync, which would take n1's second vote from corosync.conf."""
+        """Stands in for Corosync, which would take n1's votes from corosync.conf."""
         (n1, n2), replace = self.store.membership.members, msgspec.structs.replace
-        self.store.set_membership(replace(self.store.membership, members=(replace(n1, votes=2), n2)))
+        votes = Configuration.read(Edit(self.store).text("corosync.conf")).nodes[0].votes
+        self.store.set_membership(replace(self.store.membership, members=(replace(n1, votes=votes), n2)))
         return []
 
     async def switch_off(self, name: str) -> None:

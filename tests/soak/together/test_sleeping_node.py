@@ -10,7 +10,7 @@ from unittest.mock import AsyncMock
 import pytest
 from metrics_world import eventually
 from sleeping_nodes import MAC, Home
-from three_nodes import TaskFailed, ThreeNodes, until
+from three_nodes import ThreeNodes, until
 
 from kvorum.backup.restore.remote import Exports
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
@@ -255,7 +255,7 @@ async def test_a_node_that_is_needed_or_cannot_wake_stays_on(home: Home) -> None
     with pytest.raises(PermissionDenied):
         await cluster.call("POST", SLEEP("n2"), QUIET, user=ann)
     home.armed = Armed(False, "")
-    with pytest.raises(TaskFailed, match="Neither the clock nor a network card of n2 can wake it"):
+    with pytest.raises(Conflict, match="Neither the clock nor a network card of n2 can wake it"):
         await cluster.run("POST", SLEEP("n2"), QUIET)
     await home.keep_two_nodes(votes_of_n1=1)
     with pytest.raises(Conflict, match="Add '--second-vote 1' to give n1 a second vote"):
@@ -341,11 +341,11 @@ async def test_a_node_stays_on_while_dpkg_works_or_another_node_reads_its_backup
     (lock := node.root / "host/var/lib/dpkg/lock-frontend").parent.mkdir(parents=True)
     with lock.open("w") as file:
         fcntl.lockf(file, fcntl.LOCK_EX)
-        with pytest.raises(TaskFailed, match="installs packages"):
+        with pytest.raises(Conflict, match="installs packages"):
             await cluster.run("POST", SLEEP("n3"), QUIET)
     (backup := node.root / "backup.vma").write_bytes(bytes(4096))
     await node.service(Exports).open("0" * 16, backup)
-    with pytest.raises(TaskFailed, match="another node reads one of its backups"):
+    with pytest.raises(Conflict, match="another node reads one of its backups"):
         await cluster.run("POST", SLEEP("n3"), QUIET)
     await node.service(Exports).close("0" * 16)
     await cluster.run("POST", SLEEP("n3"), QUIET)

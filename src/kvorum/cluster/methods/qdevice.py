@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
+from collections.abc import AsyncIterator
 from functools import partial
 from typing import Literal, TypedDict
 
@@ -9,6 +12,7 @@ from pydantic import Field, JsonValue
 
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.methods.models import configured
+from kvorum.cluster.methods.votes import Votes, change_votes
 from kvorum.cluster.qdevice import status
 from kvorum.cluster.qdevice.by_hand import (
     REQUEST_FILE,
@@ -26,6 +30,7 @@ from kvorum.cluster.qdevice.device import (
     advice,
     check_setup,
     choose_algorithm_and_votes,
+    votes_to_reset,
 )
 from kvorum.cluster.qdevice.follower import DeviceFollower, DeviceState
 from kvorum.cluster.qdevice.guests import guest_at
@@ -38,6 +43,7 @@ from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.core.task_lines import result
 from kvorum.interface import (
+    ROOT,
     Boolean,
     Command,
     Context,
@@ -235,6 +241,10 @@ async def set_up(ctx: Context, p: Setup) -> Work:
         return Work("qdevicemanual", p.address, explain)
     algorithm, votes = choose_algorithm_and_votes(configuration, p.algorithm)
     warnings += advice(configuration, algorithm)
+    if votes_to_reset(configuration, algorithm) and len(changer.online_nodes()) < len(configuration.nodes):
+        raise Conflict(
+            "the QDevice needs one vote for each node; start all nodes, so that the setup can change that"
+        )
     await _check_nodes(changer, p)
     device = Device(p.address, algorithm, votes, p.heuristics, p.heuristics_mode)
     if p.answer is not None:
@@ -359,11 +369,35 @@ async def _run_setup(
     for warning in warnings:
         log.warn(warning)
     request = host.request if isinstance(host, HostByHand) else None
-    await setup(changer, host, device, known_host, install, log.line, request)
+    changer.check_idle()
+    async with _one_vote_each(changer.store, device, log):
+        await setup(changer, host, device, known_host, install, log.line, request)
     _, config = configured(changer.store)
     log.line(
         result(f"the QDevice at {device.address} votes: {config.total_votes} votes, quorum {config.quorum}")
     )
+
+
+@contextlib.asynccontextmanager
+async def _one_vote_each(store: Store, device: Device, log: TaskLog) -> AsyncIterator[None]:
+    """Give each node one vote if the algorithm needs that. If the block fails, they get their votes back."""
+    former = votes_to_reset(configured(store)[1], device.algorithm)
+
+    async def restore() -> None:
+        for node, votes in former.items():
+            try:
+                await change_votes(store, Votes(node=node, votes=votes, force=False), ROOT, log)
+            except KvorumError as error:
+                log.warn(f"{node} has not got its {votes} votes back: {error}")
+
+    try:
+        for node, votes in former.items():
+            log.line(f"{node} has {votes} votes, but the QDevice needs one vote for each node")
+            await change_votes(store, Votes(node=node, votes=1, force=False), ROOT, log)
+        yield
+    except BaseException:
+        await asyncio.shield(restore())
+        raise
 
 
 async def _check_nodes(changer: Changer, p: Setup) -> None:

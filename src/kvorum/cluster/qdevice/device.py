@@ -60,6 +60,13 @@ def choose_algorithm_and_votes(
     return chosen, 1 if chosen == "ffsplit" else max(1, votes - 1)
 
 
+def votes_to_reset(configuration: Configuration, algorithm: Algorithm) -> dict[str, int]:
+    """Returns the present votes of the nodes that must get one vote, because ``ffsplit`` needs that."""
+    return {
+        node.name: node.votes for node in configuration.nodes if algorithm == "ffsplit" and node.votes != 1
+    }
+
+
 def with_device(configuration: Configuration, device: Device) -> Configuration:
     """Returns the next version of a configuration, with this QDevice. An existing QDevice is replaced."""
     net = Section.of(
@@ -147,7 +154,7 @@ def check_setup(
 def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
     """Returns warnings if the QDevice's algorithm is a poor choice for this cluster.
 
-    For example, ``ffsplit`` does not suit an odd number of nodes, or nodes with different numbers of votes.
+    For example, ``ffsplit`` does not suit an odd number of nodes.
     """
     count = len(configuration.nodes)
     warnings = []
@@ -162,10 +169,6 @@ def advice(configuration: Configuration, algorithm: Algorithm) -> list[str]:
             f"{count} nodes are an odd number: quorum needs one more vote because of the QDevice, but with "
             "ffsplit its vote never breaks a tie. The cluster survives just as many node failures without "
             "a QDevice"
-        )
-    if algorithm == "ffsplit" and len({node.votes for node in configuration.nodes}) > 1:
-        warnings.append(
-            "the nodes have different numbers of votes: ffsplit counts nodes, so its vote may not decide"
         )
     return warnings
 

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import contextlib
 import time
+from collections.abc import AsyncIterator
 from typing import NotRequired, TypedDict
 
 import msgspec
@@ -10,7 +12,8 @@ from pydantic import Field
 
 from kvorum.cluster.votes.current import present_shape
 from kvorum.core import task_lines
-from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, NoQuorum, ParameterError, Unreachable
 from kvorum.core.findings import Finding
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.reconciler import TICK_S, until
@@ -34,7 +37,15 @@ from kvorum.node import node_config
 from kvorum.node.methods.models import POWER, NodePath
 from kvorum.node.sleep import rules
 from kvorum.node.sleep.alarms import Armed
-from kvorum.node.sleep.own_absence import TASK, WORK_PATH, OwnAbsence, next_waking
+from kvorum.node.sleep.own_absence import (
+    TASK,
+    WORK_PATH,
+    OwnAbsence,
+    Readiness,
+    busy_message,
+    next_waking,
+    no_waking_message,
+)
 from kvorum.node.sleep.survey import facts_of
 from kvorum.replication.records.config import jobs
 from kvorum.store import Edit, Store, absences, edit_files
@@ -44,8 +55,10 @@ from kvorum.tasks import TaskRunner
 PATH = "/kvorum/nodes/{node}/sleep"
 _BEGIN_PATH = f"{PATH}/begin"
 _BEGIN_S = 60.0
+_READINESS_PATH = f"{PATH}/readiness"
 _LAST_RUN_PATH = f"{PATH}/last-run"
 _LAST_RUN_S = 1800.0
+_SHELL = "vncshell"
 NEVER = "never"
 
 
@@ -65,12 +78,19 @@ class Sleep(NodePath):
         alias="second-vote",
         description="With two nodes, give the other node a second vote, so that it has quorum alone.",
     )
+    wakeonlan: str | None = Field(
+        None,
+        max_length=128,
+        description="The MAC address of the card that wakes the node, if the node finds none by itself. It "
+        "becomes the node's option of this name, which needs Sys.Modify.",
+    )
 
 
 class Begin(NodePath):
     schedule: str = Field("", description="When the node wakes. Without a schedule, it stays off.")
     test: Boolean = Field(False, description="Sleep for only two minutes this time.")
     user: str = Field(description="The user or API token that has asked for the sleep.")
+    wakeonlan: str = Field("", description="The new value of the node's option of this name.")
 
 
 class WorkFor(NodePath):
@@ -97,13 +117,19 @@ class SleepPlan(TypedDict):
     notes: list[SleepRemark]
     wake: NotRequired[str]
     """The node's last schedule."""
+    can_wake: bool
+    """Without it, a schedule needs the parameter ``wakeonlan``."""
 
 
 @method("GET", PATH, permission=POWER, protected=True)
 async def sleep_plan(ctx: Context, p: NodePath) -> SleepPlan:
     """Say what keeps a node from sleeping, and what the cluster gives up while the node is off."""
-    facts = await _facts(ctx.store, p.node)
-    plan = SleepPlan(obstacles=[*map(_row, rules.obstacles(facts))], notes=[*map(_row, rules.notes(facts))])
+    facts, readiness = await _facts(ctx.store, p.node), await _readiness(ctx, p.node)
+    plan = SleepPlan(
+        obstacles=[*map(_row, _obstacles(facts, readiness))],
+        notes=[*map(_row, rules.notes(facts))],
+        can_wake=readiness["can_wake"],
+    )
     if schedule := node_config.option(ctx.store, p.node, node_config.WAKE_SCHEDULE):
         plan["wake"] = schedule
     return plan
@@ -127,21 +153,27 @@ async def sleep(ctx: Context, p: Sleep) -> Work:
             raise Conflict(f"{p.node} is off. Switch it on first, or add '--wake never' to leave it off.")
         return Work(TASK, p.node, lambda log: _leave_off(store, p.node, user, log))
     voter = rules.second_voter(facts) if p.second_vote else ""
-    for obstacle in rules.obstacles(facts):
+    readiness = await _readiness(ctx, p.node)
+    for obstacle in _obstacles(facts, readiness):
         if not (voter and obstacle.code == "second-vote"):
             raise Conflict(obstacle.message)
+    if p.wakeonlan:
+        _check_card(ctx, p.wakeonlan)
+    elif schedule and not readiness["can_wake"]:
+        raise Conflict(no_waking_message(p.node))
     is_test = bool(schedule) and (p.wake is not None if p.test is None else p.test)
 
     async def run(log: TaskLog) -> None:
         for note in rules.notes(facts):
             log.line(f"note: {note.message}")
-        if voter:
-            await _give_second_vote(ctx, voter, log)
         if not is_test:  # after the test's waking, the node takes its copies anyway
             await _replicate_to(ctx, p.node, log)
         request = {"schedule": schedule, "test": is_test, "user": user}
+        if p.wakeonlan:
+            request["wakeonlan"] = p.wakeonlan
         path = _BEGIN_PATH.format(node=p.node)
-        answer = await ctx.service(Peers).call(p.node, "POST", path, request, timeout=_BEGIN_S)
+        async with _second_vote(ctx, voter, p.node, log) if voter else contextlib.nullcontext():
+            answer = await ctx.service(Peers).call(p.node, "POST", path, request, timeout=_BEGIN_S)
         if schedule:
             _tell_alarms(msgspec.json.decode(str(answer), type=Armed), p.node, log)
         if is_test:
@@ -156,8 +188,16 @@ async def sleep(ctx: Context, p: Sleep) -> Work:
 @method("POST", _BEGIN_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
 async def begin_sleep(ctx: Context, p: Begin) -> str:
     """Arm this node's alarms and power it off. Returns what will wake it, as a JSON text."""
-    armed = await ctx.service(OwnAbsence).go_to_sleep(p.schedule, p.user, is_test=p.test)
+    armed = await ctx.service(OwnAbsence).go_to_sleep(
+        p.schedule, p.user, is_test=p.test, wakeonlan=p.wakeonlan
+    )
     return msgspec.json.encode(armed).decode()
+
+
+@method("GET", _READINESS_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
+async def own_readiness(ctx: Context, p: NodePath) -> Readiness:
+    """Say whether this node has work, and whether anything can wake it."""
+    return await ctx.service(OwnAbsence).readiness()
 
 
 @method("GET", WORK_PATH, permission=NodeOnly(), where=Where.NODE, protected=True)
@@ -192,6 +232,32 @@ async def _facts(store: Store, node: str) -> rules.Facts:
         nodes = ", ".join(store.membership.nodes)
         raise ParameterError({"node": f"there is no node '{node}'; use one of: {nodes}"})
     return facts_of(store, node, (await present_shape(store))[0])
+
+
+async def _readiness(ctx: Context, node: str) -> Readiness:
+    """A node that can't tell counts as ready. It checks again when the task asks it to go off."""
+    if ctx.store.membership.is_online(node):
+        with contextlib.suppress(KvorumError, msgspec.ValidationError):
+            answer = await ctx.service(Peers).call(node, "GET", _READINESS_PATH.format(node=node))
+            return msgspec.convert(answer, Readiness, strict=False)
+    return Readiness(task="", work="", can_wake=True)
+
+
+def _obstacles(facts: rules.Facts, readiness: Readiness) -> list[Finding]:
+    found = list(rules.obstacles(facts))
+    if work := readiness["work"]:
+        code = {_SHELL: "shell-open", "": "busy"}.get(readiness["task"], "task-runs")
+        found.append(Finding(code, busy_message(facts.node, work), values={"node": facts.node}))
+    return found
+
+
+def _check_card(ctx: Context, wakeonlan: str) -> None:
+    ctx.require("/", "Sys.Modify")
+    try:
+        node_config.wake_request(wakeonlan)
+    except ValueError as error:
+        cause = ErrorCode.WRONG_FORM.cause(example="02:00:5E:00:53:01")
+        raise ParameterError({"wakeonlan": str(error)}, causes={"wakeonlan": cause}) from None
 
 
 def _schedule(store: Store, p: Sleep) -> str:
@@ -232,15 +298,34 @@ async def _leave_off(store: Store, node: str, user: str, log: TaskLog) -> None:
     log.line(task_lines.result(f"{node} counts as off on purpose, until it is switched on"))
 
 
-async def _give_second_vote(ctx: Context, node: str, log: TaskLog) -> None:
+@contextlib.asynccontextmanager
+async def _second_vote(ctx: Context, voter: str, sleeper: str, log: TaskLog) -> AsyncIterator[None]:
+    """Give ``voter`` a second vote, and take it back if the block fails and the sleeper stays on."""
+    store = ctx.store
+    await _set_votes(ctx, voter, 2)
+    log.line(f"{voter} has two votes now, until you run: pvecm votes {voter} 1")
+    try:
+        yield
+    except (Unreachable, DeadlineExceeded):
+        raise  # the sleeper may be going off, and then the vote is needed
+    except KvorumError:
+        if store.membership.is_online(sleeper) and sleeper not in absences.planned(store):
+            try:
+                await _set_votes(ctx, voter, 1)
+                log.line(f"{voter} has one vote again")
+            except KvorumError as error:
+                log.warn(str(error))
+        raise
+
+
+async def _set_votes(ctx: Context, node: str, votes: int) -> None:
     caller, match = ctx.service(Caller), ctx.service(Router).match("POST", "/kvorum/cluster/votes")
-    parameters = [("node", node), ("votes", "2")]
+    parameters = [("node", node), ("votes", str(votes))]
     await match.load()
     caller.authorise(match, ctx.identity, parameters)
     upid, _ = await caller.answer(match, ctx.identity, parameters)
     if not (record := await ctx.service(TaskRunner).wait(str(upid))).succeeded:
-        raise KvorumError(f"{node} has not got its second vote: {record.status}")
-    log.line(f"{node} has two votes now, until you run: pvecm votes {node} 1")
+        raise KvorumError(f"the votes of {node} could not be set to {votes}: {record.status}")
 
 
 def _tell_alarms(armed: Armed, node: str, log: TaskLog) -> None:

@@ -53,6 +53,13 @@ class Alarms:
         reaches = longest_s <= (seconds or 0) or self._set_clock(longest_s)
         return Armed(reaches and self._set_clock(seconds), self.arm_cards(address, mac))
 
+    def can_wake(self, address: str) -> bool:
+        """Returns whether the clock has an alarm, or a card with ``address`` wake-on-LAN. Changes nothing."""
+        if not self._owns_hardware():
+            return False
+        cards = cards_below(kernel.read(), address)
+        return (self._root / _ALARM).exists() or any(_knows_magic_packets(card.name) for card in cards)
+
     def clear_clock(self) -> None:
         """Withdraw an alarm that has not rung, so that it can't switch the server on after a shutdown."""
         if self._owns_hardware():
@@ -106,6 +113,13 @@ def _broadcast(links: Sequence[Link], address: str) -> str:
     own = (each.interface for link in links for each in link.addresses if each.interface.version == 4)
     network = next((each.network for each in own if str(each.ip) == address), None)
     return f",broadcast-address={network.broadcast_address}" if network and network.prefixlen < 31 else ""
+
+
+def _knows_magic_packets(card: str) -> bool:
+    try:
+        return bool(_ethtool(card, _GET_WOL, 0)[0] & _MAGIC_PACKET)
+    except OSError:
+        return False
 
 
 def _accept_magic_packets(card: str) -> bool:

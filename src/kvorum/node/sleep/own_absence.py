@@ -13,7 +13,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Protocol
+from typing import Protocol, TypedDict
 
 from msgspec.structs import replace
 
@@ -97,6 +97,29 @@ class Host:
     """The file that a boot removes."""
 
 
+class Readiness(TypedDict):
+    """What only a node itself knows about its sleep."""
+
+    task: str
+    """The type of a task that runs on the node, or ""."""
+    work: str
+    """A clause about anything that keeps the node on, or ""."""
+    can_wake: bool
+
+
+def busy_message(node: str, work: str) -> str:
+    """Returns the refusal for a node that has work."""
+    return f"{node} can't sleep yet, because {work}. Try again later."
+
+
+def no_waking_message(node: str) -> str:
+    """Returns the refusal for a node that nothing can wake."""
+    return (
+        f"Neither the clock nor a network card of {node} can wake it. Enable that in its firmware, or name "
+        "the card with '--wakeonlan MAC'. Some clocks can't ring more than a day ahead."
+    )
+
+
 class OwnAbsence:
     """This node's planned absences."""
 
@@ -138,9 +161,20 @@ class OwnAbsence:
         async with self._withdrawn_on_error():
             yield
 
-    async def go_to_sleep(self, schedule: str, who: str, *, is_test: bool) -> Armed:
+    async def readiness(self) -> Readiness:
+        """Returns what would make ``go_to_sleep`` refuse on this node. Changes nothing."""
+        store = self._store
+        known = node_config.option(store, store.node, "wakeonlan")
+        return Readiness(
+            task=next((each.upid.type for each in self._tasks.running() if each.upid.type != TASK), ""),
+            work=await self._features.work_without_task() or self._own_work(),
+            can_wake=bool(known) or await asyncio.to_thread(self._host.alarms.can_wake, self._card("")[0]),
+        )
+
+    async def go_to_sleep(self, schedule: str, who: str, *, is_test: bool, wakeonlan: str = "") -> Armed:
         """Store the schedule, arm the alarms, and power off. An empty ``schedule`` never wakes the node.
 
+        ``wakeonlan`` replaces the node's option of that name.
         Raises ``KvorumError`` with the reason if the node has to stay on.
         """
         store, node = self._store, self._store.node
@@ -151,18 +185,14 @@ class OwnAbsence:
             or await self._features.work_without_task()
             or self._own_work()
         ):
-            raise Conflict(f"{node} can't sleep yet, because {reason}. Try again later.")
+            raise Conflict(busy_message(node, reason))
         now, until = int(time.time()), next_waking(schedule) if schedule else 0
         until = now + rules.TEST_S if until and is_test else until
-        known = node_config.option(store, node, "wakeonlan")
+        known = wakeonlan or node_config.option(store, node, "wakeonlan")
         seconds, longest_s = until - now if until else None, _longest_sleep(schedule) if is_test else 0
         armed = await asyncio.to_thread(self._host.alarms.arm, seconds, *self._card(known), longest_s)
         if until and not (armed.has_clock or armed.wakeonlan or known):
-            raise KvorumError(
-                f"Neither the clock nor a network card of {node} can wake it. Enable that in its firmware, "
-                f"or name the card: 'pvesh set /nodes/{node}/config --wakeonlan MAC'. Some clocks can't ring "
-                "more than a day ahead."
-            )
+            raise KvorumError(no_waking_message(node))
         options = {node_config.WAKE_SCHEDULE: schedule, "wakeonlan": known or armed.wakeonlan}
 
         def store_options(edit: Edit) -> None:

@@ -110,7 +110,6 @@ def test_an_odd_count_and_unequal_votes_are_warned_about() -> None:
     assert advice(cluster(2), "ffsplit") == []
     assert "a single node can continue alone" in advice(cluster(3), "lms")[0]
     assert "3 nodes are an odd number" in advice(cluster(3), "ffsplit")[0]
-    assert "different numbers of votes" in advice(cluster(2, votes=2), "ffsplit")[0]
 
 
 def test_a_device_that_no_longer_suits_the_nodes_is_reported() -> None:
