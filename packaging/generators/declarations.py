@@ -159,6 +159,8 @@ def _method(method: Method) -> dict[str, Any]:
         }
     if method.task:
         entry["task"] = True
+    if method.affects:
+        entry["affects"] = [method.affects.type.value, method.affects.id]
     if schema.get("additionalProperties"):
         entry["open"] = True
     if columns := _columns(method.result):

@@ -15,6 +15,7 @@ from kvorum.cluster.methods import adoption
 from kvorum.cluster.votes import set_aside_files
 from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.votes.current import stored_shape
+from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import config_path
 from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.settings.changes import read_status
@@ -174,7 +175,7 @@ async def test_a_node_that_ran_on_stops_the_rescued_guest_and_keeps_all_disks(cl
     assert (problem.values["cause"], problem.values["guests"]) == ("guests", "VM 101")
     assert str(problem.values["command"]).endswith(f"identities/101 {config_path('n1', 101)} /etc/pve")
     await cluster.create(400, scsi0=f"local:0,import-from={disk}")  # the manual's way, if its id is taken
-    with pytest.raises(TaskFailed, match="before its configuration was set aside"):
+    with pytest.raises(KvorumError, match="before its configuration was set aside"):
         await cluster.run("DELETE", f"/nodes/n1/storage/local/content/{disk}")
     await cluster.run_replication(100)
     (last_state,) = await copies(cluster, ("last-state", "n1"), kind="last-state")

@@ -250,7 +250,7 @@ async def test_the_replicas_on_a_storage_are_named_before_and_after_its_removal(
     await nodes.replicate(100, "n2")
     before = await nodes.call("POST", "/kvorum/cluster/ha/preview-storage", {"storage": "local", "remove": 1})
     await nodes.answer(Identity("root@pam"), "DELETE", "/storage/local", {}, warnings=after)
-    assert all("replicas: 100-0 on node n2" in " ".join(said) for said in (before["warnings"], after))
+    assert all("their jobs run: 100-0 (n2)" in " ".join(said) for said in (before["warnings"], after))
 
 
 async def test_a_restore_marks_a_damaged_backup_and_the_next_takes_its_twin(three_nodes: ThreeNodes) -> None:

@@ -19,6 +19,7 @@ from kvorum.access.changes import read_users
 from kvorum.access.edits import rights_on, without_rights_on
 from kvorum.access.files import user_cfg
 from kvorum.access.files.user_cfg import UserConfig
+from kvorum.core.dependents import Readers
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import listed
 from kvorum.interface import Context
@@ -74,10 +75,13 @@ def warn(ctx: Context, start: str, rights: Sequence[str], path: str = "/access")
     """Add a warning about permissions, if there are any. It names them only to those who may list the ACL."""
     if not rights:
         return
-    may_see = ctx.allowed("/access", "Sys.Audit") or any(
-        ctx.allowed(each, "Permissions.Modify") for each in ("/access", path)
-    )
+    may_see = any(ctx.allowed(*reader) for reader in acl_readers(path))
     ctx.warnings.append(f"{start}: {listed(rights, NAMED)}" if may_see else f"{start}; ask an administrator")
+
+
+def acl_readers(path: str) -> Readers:
+    """Returns the rights with which a caller may see the permissions on a path."""
+    return ("/access", "Sys.Audit"), ("/access", "Permissions.Modify"), (path, "Permissions.Modify")
 
 
 def named_guests(ctx: Context, vmids: Sequence[int]) -> str:

@@ -74,14 +74,6 @@ def _confirm(confirm: Confirm, supplied: Values, client: Client, read: Read) -> 
     return _filled(confirm.accepted, {"value": value})
 
 
-def confirm_storage_removal(client: Client, storage: str) -> None:
-    """Show what needs a storage, if anything does, and raise ``NotConfirmed`` unless the user goes on."""
-    preview = client.call("POST", "/kvorum/cluster/ha/preview-storage", {"storage": storage, "remove": "1"})
-    if isinstance(preview, dict) and preview["warnings"]:
-        print(*preview["warnings"], sep="\n")
-        require_yes(f"Remove storage '{storage}' all the same (yes/no)? ", input)
-
-
 def require_yes(question: str, read: Read) -> None:
     """Ask until the user types yes or no. Raises ``NotConfirmed`` after a no, and at the end of the input."""
     while True:

@@ -240,10 +240,11 @@ class _Run:
             from kvorum.cli.selftest_question import confirmation
 
             parameters |= confirmation(client, parameters)
-        if (entry.program, entry.name) == ("pvesm", "remove") and sys.stdin.isatty():
-            from kvorum.cli.ask import confirm_storage_removal
+        if entry.method.affects and sys.stdin.isatty():
+            from kvorum.cli import dependents
 
-            confirm_storage_removal(client, str(parameters["storage"]))
+            if dependents.is_typed():
+                dependents.confirm(client, entry.method, parameters)
         if any(parameter.ask or parameter.confirm for parameter in entry.method.parameters.values()):
             from kvorum.cli.ask import confirmed_values, missing_answers
 

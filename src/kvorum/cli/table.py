@@ -82,6 +82,8 @@ class MethodEntry(NamedTuple):
     """Whether the method also accepts parameters that are not listed."""
     groups: Mapping[str, list[list[str]]] = MappingProxyType({})
     """For the help: headings, each with the names and descriptions of parameters that apply in that case."""
+    affects: tuple[str, ...] = ()
+    """The type and the id of the object that the method removes or moves. The id names parameters."""
 
     def parameter(self, name: str) -> Parameter | None:
         """Returns the parameter with this name. A name such as ``net3`` finds ``net[n]``.
@@ -211,6 +213,7 @@ class Table:
             columns=tuple(raw.get("columns", ())),
             open=raw.get("open", False),
             groups=raw.get("groups", {}),
+            affects=tuple(raw.get("affects", ())),
         )
 
     def templates(self) -> Iterable[tuple[str, str]]:

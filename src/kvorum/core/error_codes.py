@@ -164,6 +164,10 @@ class ErrorCode(Enum):
     KEY_KEPT = "A storage's previous encryption key was moved to another file.", "file"
     CONTENT_NOT_ALLOWED = "The storage does not allow this type of content.", "storage", "content"
     NO_SPACE = ("A storage or a disk of the node is full.",)
+    DISK_EXCEEDS_STORAGE = "The disk grows by more than its whole storage has.", "size", "storage", "total"
+    MEMORY_EXCEEDS_NODE = "The VM has more memory than its node, so it can't start.", "size", "node", "total"
+    MINIMUM_ABOVE_MEMORY = "A VM's minimum memory is larger than its memory.", "memory"
+    REBOOT_WOULD_FAIL = "The guest was not rebooted, because a drive's volume is missing.", "vmid", "volume"
     VOLUME_MISSING = "The volume does not exist.", "volume"
     VOLUME_NEEDED = "A guest, a replica or an operation needs the volume.", "volume"
     VOLUME_PROTECTED = "The backup is protected from removal.", "volume"
@@ -225,6 +229,7 @@ class ErrorCode(Enum):
     HA_NODE_UNCERTAIN = "Warning: a node may lack what a setting needs.", "vmid", "node", "subject"
     HA_NO_WATCHDOG = "Warning: HA can't use a node, because its watchdog does not work.", "node"
     STORAGE_HAS_GUESTS = "Warning: guests have volumes on the storage that is removed.", "storage"
+    BREAKS_DEPENDENTS = "Warning: the change breaks what GET /kvorum/dependents has named.", "effect"
     HA_NO_MAJORITY = "Warning: if the node fails, the others have no majority.", "node", "reason"
     HA_STARTS_WHEN_ARMED = "HA is disarmed, and starts the guest only when it is armed.", "vmid"
     NODE_NOT_SHUT_DOWN = "Warning: the shutdown of the cluster does not reach an offline node.", "node"

@@ -41,6 +41,13 @@ def read(root: Path = Path("/")) -> Memory:
     return Memory(total, available, kernel.get("MemFree", 0), kernel.get("SwapFree", 0), zfs.get("size"))
 
 
+def could_give(size_bytes: int) -> bool:
+    """Returns whether one process can map this much. Linux refuses more than all memory and swap together."""
+    kernel = dict(re.findall(r"^(MemTotal|SwapTotal): +(\d+)", text_in(Path("/proc/meminfo")), re.MULTILINE))
+    overcommits = text_in(Path("/proc/sys/vm/overcommit_memory")).strip() == "1"
+    return overcommits or not kernel or size_bytes <= sum(map(int, kernel.values())) << 10
+
+
 def available() -> int:
     """Returns the bytes that a guest can get now."""
     return read().available

@@ -154,6 +154,13 @@ def holder_of(path: str, key: str, section: str = "") -> str:
     return f"{path}[{section}]{key}"
 
 
+def parts_of_holder(holder: str) -> tuple[str, str, str]:
+    """Returns the path, the section and the key in a result of ``holder_of``."""
+    path, _, rest = holder.partition("[")
+    section, _, key = rest.rpartition("]")
+    return path, section, key
+
+
 async def guests_naming(storages: Storages, *volumes: VolumeId) -> set[int]:
     """Returns the ids of the guests whose configurations name one of the volumes."""
     return set(await _types_naming(storages, *volumes))

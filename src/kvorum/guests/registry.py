@@ -15,7 +15,7 @@ from kvorum.core.errors import Conflict, Failure, KvorumError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import CONFIG_PATH, GuestType
 from kvorum.core.memo import MemoEach
-from kvorum.guests import disk_ids, firewall, replaced_disks, snapshot_tree, windows_passwords
+from kvorum.guests import detached_disks, disk_ids, firewall, replaced_disks, snapshot_tree, windows_passwords
 from kvorum.guests.config import GuestConfig
 from kvorum.guests.config.model import C
 from kvorum.guests.config.references import distinct_references
@@ -328,7 +328,8 @@ class Registry:
             losses = replaced_disks.forgetting(self.store, after.vmid)
         else:
             losses = replaced_disks.following(self.store, before, after, moved or (), rewritten)
-        await self._write(after, expect, who, [*ids, *losses], passwords, is_restored)
+        detached = detached_disks.following(self.store, before, after)
+        await self._write(after, expect, who, [*ids, *losses, *detached], passwords, is_restored)
 
     def file_of(self, config: GuestConfig) -> File:
         """Returns a configuration's file. Raises ``Conflict`` if the file has changed since."""

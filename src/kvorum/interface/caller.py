@@ -198,6 +198,10 @@ class Caller:
         is_change = method.verb != "GET" and identity is not None and identity.node is None
         observers = self._services.observers if is_change else ()
         comparisons = [observer.begin(context, _named_guests(parameters)) for observer in observers]
+        if is_change and method.affects is not None:
+            subject = method.affects.subject(dict(parameters))
+            for forecast in self._services.forecasts:
+                context.warnings.extend(await forecast(context, subject))
 
         def warnings() -> list[str]:
             return [*context.warnings, *(text for compare in comparisons for text in compare())]

@@ -23,7 +23,7 @@ import enum
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Annotated, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeVar
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, WithJsonSchema
 
@@ -34,6 +34,9 @@ from kvorum.interface.formats import SchemaPattern
 from kvorum.interface.requirements import Requirement
 from kvorum.interface.signature import read_signature
 from kvorum.store import Store
+
+if TYPE_CHECKING:
+    from kvorum.core.dependents import Affects, Subject
 
 S = TypeVar("S")
 LOCAL = "local"
@@ -188,6 +191,8 @@ class Services:
         """The checks that fill the list of problems (see ``core.problems``)."""
         self.observers: list[Observer] = []
         """They see each call of a user, except for GET requests."""
+        self.forecasts: list[Callable[[Context, Subject], Awaitable[Sequence[str]]]] = []
+        """They return warnings about what a method with ``affects`` is about to break."""
         self.markers: list[Callable[[Context, str, object], object]] = []
         """They add fields to each ``Marked`` result. They get the method's path and its result."""
         self.providers: list[Callable[[type[object]], None]] = []
@@ -394,6 +399,8 @@ class Method:
     """Whether a request from the network must come over a new connection. An older one is closed."""
     option_groups: Mapping[str, Mapping[str, str]] = field(default_factory=dict, compare=False)
     """For the help: headings, each with the names and descriptions of parameters that apply in that case."""
+    affects: Affects | None = None
+    """The object that the method removes or moves, if others can depend on it."""
     module: str = __name__
     """The module whose import declares the method. The handler may come from another module."""
 
@@ -424,6 +431,7 @@ def method(
     websocket: bool = False,
     new_connection: bool = False,
     option_groups: Mapping[str, Mapping[str, str]] | None = None,
+    affects: Affects | None = None,
 ) -> Callable[[Callable[[Context, Any], Awaitable[Any]]], Callable[[Context, Any], Awaitable[Any]]]:
     """Returns a decorator that declares a function ``(ctx: Context, p: SomeParameters)`` as an API method.
 
@@ -455,6 +463,7 @@ def method(
             websocket=websocket,
             new_connection=new_connection,
             option_groups=option_groups or {},
+            affects=affects,
             module=_module_being_imported(),
         )
         return function

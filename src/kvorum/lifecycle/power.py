@@ -13,13 +13,18 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import replace
 
+from kvorum.core import node_memory
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.core.guest_errors import GuestConfigError, WritesLost
+from kvorum.core.guest_errors import GuestConfigError, GuestError, WritesLost
+from kvorum.guests.config.drives import is_cloudinit
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.gate import Kind, Operation, Origin
 from kvorum.guests.registry import SUSPENDED
+from kvorum.guests.vm_config import VmConfig
 from kvorum.interface import TaskLog, Work
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.storage.space import size_text
 
 SWITCH_OFF_S = 60.0
 SHUTDOWN = "Shut a running guest down first, and stop it after a minute. This needs VM.PowerMgmt."
@@ -144,6 +149,8 @@ def _check(manager: GuestManager, operation: Operation) -> None:
         return
     if operation.kind is not Kind.START:
         manager.require_running(vmid)
+        if operation.kind is Kind.REBOOT:
+            _check_next_start(manager, vmid)
         return
     manager.check_off(vmid)
     config = manager.registry.config(vmid)
@@ -151,6 +158,38 @@ def _check(manager: GuestManager, operation: Operation) -> None:
         error = GuestConfigError(f"{config.label} is a template; clone it and start the clone")
         raise error.meaning(Failure.NEVER)
     config.applied().check_complete()
+
+
+def _check_next_start(manager: GuestManager, vmid: int) -> None:
+    """Refuse a reboot whose start would fail, because that would leave a working guest off."""
+    present = manager.registry.config(vmid)
+    (config := present.applied()).check_complete()
+    if not (isinstance(present, VmConfig) and isinstance(config, VmConfig)):
+        return
+    if config.memory_mib > present.memory_mib and not node_memory.could_give(config.memory_mib << 20):
+        node = manager.store.node
+        size, total = size_text(config.memory_mib << 20), size_text(node_memory.read().total)
+        raise GuestError(
+            f"{config.label} keeps running, because it could not start with {size} of memory on node "
+            f"'{node}', which has only {total}; give it less memory first"
+        ).because(ErrorCode.MEMORY_EXCEEDS_NODE, size=size, node=node, total=total)
+
+
+async def _check_cds(manager: GuestManager, vmid: int) -> None:
+    """Refuse a reboot if an ISO image has been deleted. The running VM still has it open."""
+    config = manager.registry.config(vmid).applied()
+    for key, disk in config.disks.items():
+        if (volume := disk.volume) is None or not disk.is_cdrom or is_cloudinit(disk):
+            continue
+        try:
+            if await manager.storages.of(volume).exists(volume):
+                continue
+        except KvorumError:
+            continue  # a hook script may yet make the storage available
+        raise GuestError(
+            f"{config.label} keeps running, because it could not start without the missing '{volume}'; take "
+            f"that out of {key} first"
+        ).because(ErrorCode.REBOOT_WOULD_FAIL, vmid=vmid, volume=str(volume))
 
 
 async def _start(manager: GuestManager, op: Operation, log: TaskLog) -> None:
@@ -172,6 +211,7 @@ async def _shut_down(manager: GuestManager, op: Operation, log: TaskLog) -> None
 
 async def _reboot(manager: GuestManager, op: Operation, log: TaskLog) -> None:
     start = Operation(Kind.START, op.vmid, op.origin, who=op.who, ends_reboot=True)
+    await _check_cds(manager, op.vmid)
     try:
         await manager.shutdown(op, log.line)
     except WritesLost as loss:

@@ -21,6 +21,7 @@ FILES = (
     ),
     ClusterFile(cpu_models.FILE, check=cpu_models.problems, report=str),
     ClusterFile(catalogue.FILE, check=catalogue.problems),
+    ClusterFile("detached-disks/{vmid}"),
     ClusterFile("disk-ids/{vmid}"),
     ClusterFile("identities/{vmid}"),
     ClusterFile("replaced-disks/{vmid}"),

@@ -20,7 +20,7 @@ from dataclasses import dataclass
 from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from kvorum.access import AccessAuthority, Authentication, Keys, PveRealm, Realms
 from kvorum.access.audit import AuditLog
@@ -44,6 +44,7 @@ from kvorum.container.console_log import ConsoleLogs
 from kvorum.container.mounted import MountedContainers
 from kvorum.container.volumes import ContainerVolumes
 from kvorum.container.volumes import problems as volume_problems
+from kvorum.core import loading
 from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
@@ -63,7 +64,7 @@ from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.status.failures import FailureHistory
-from kvorum.interface import ROOT, Authority, Caller, NoAudit, Peers, Router, Services, TaskLog
+from kvorum.interface import ROOT, Authority, Caller, Context, NoAudit, Peers, Router, Services, TaskLog
 from kvorum.lifecycle import disk_failures, left_off, start_problems
 from kvorum.lifecycle.container_runner import ContainerRunner
 from kvorum.lifecycle.disk_failures import DiskFailures
@@ -151,6 +152,9 @@ from kvorum.upgrade import joined_volumes
 from kvorum.upgrade.service import Upgrade
 from kvorum.vm.machine.starter import QemuStarter
 from kvorum.vm.passthrough.host_devices import HostDevices
+
+if TYPE_CHECKING:
+    from kvorum.core.dependents import Subject
 
 
 @dataclass(frozen=True, slots=True)
@@ -274,6 +278,7 @@ def _base(
     claimants = [*_claimants(store, paths.state), set_aside_files.SetAsideClaims(store, paths.database), hold]
     storages = services.add(Storages, Storages(store, paths, claimants))
     services.add(ClusterFiles, CLUSTER_FILES)
+    services.forecasts.append(_warn_of_dependents)
     services.checks.add(
         "files",
         partial(edited_files.find_problems, add_file_checks(services, store)),
@@ -629,3 +634,10 @@ def _problems(
     problem_notices.register(base.services.get(Conditions), base.store)
     runner = base.services.add(CheckRunner, CheckRunner(checks, base.store))
     return problems_service.running(base.store, checks, runner, installed=machine.installed)
+
+
+async def _warn_of_dependents(ctx: Context, subject: Subject) -> list[str]:
+    await loading.load("kvorum.server.dependents")  # only the first removal needs this code
+    from kvorum.server import dependents
+
+    return await dependents.warnings(ctx, subject)

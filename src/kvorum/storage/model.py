@@ -72,6 +72,17 @@ class Capabilities:
             return self.snapshots_by
         return SnapshotBy.STORAGE if small and format in self.copied_snapshots else None
 
+    def format_of_copy(self, format: str, source: Capabilities, *, small: bool = False) -> str:
+        """Returns the default format of a disk that comes from the storage ``source`` in ``format``.
+
+        A disk that can have snapshots there gets a format that has them here, if there is one. Otherwise it
+        keeps its format if it can.
+        """
+        choices = [each for each in (format, *self.formats) if each in self.formats]
+        if source.snapshots_of(format, small=small) is None:
+            return choices[0]
+        return next((each for each in choices if self.snapshots_of(each, small=small)), choices[0])
+
 
 @dataclass(frozen=True, slots=True)
 class Source:

@@ -55,6 +55,7 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
             form = {key: str(value) for key, value in (await request.post()).items()}
             form.pop("digest", None)  # fake_vms.py checks it
             form.pop("kvorum-revert-failed", None)
+            form.pop("kvorum-must-fit", None)
             world.requests.append((request.method, request.path.removeprefix("/api2/json"), form))
         public = request.path in ("/api2/json/access/ticket", "/api2/json/access/domains")
         if world.joining and request.path != "/api2/json/access/domains":
@@ -87,6 +88,14 @@ async def guard(request: web.Request, handler: Handler) -> web.StreamResponse:
     response.headers["Content-Security-Policy"] = CSP
     response.headers["X-Content-Type-Options"] = "nosniff"
     return response
+
+
+async def no_dependents(request: web.Request) -> web.Response:
+    return data([])
+
+
+async def no_former_drives(request: web.Request) -> web.Response:
+    return data({})
 
 
 async def tasks(request: web.Request) -> web.Response:
@@ -230,6 +239,8 @@ def application(world: World) -> web.Application:
     fake_selftest.add_routes(app, api)
     fake_rolling.add_routes(app, api)
     fake_verdicts.add_routes(app, api)
+    app.router.add_get(f"{api}/kvorum/dependents", no_dependents)
+    app.router.add_get(f"{api}/kvorum/guests/{{vmid}}/detached-disks", no_former_drives)
     app.router.add_post(f"{cluster}/ha/preview-{{kind}}", fake_ha.preview)
     app.router.add_post(f"{api}/kvorum/nodes/{{node}}/ha/enable", fake_ha.enable)
     app.router.add_get(f"{api}/storage/{{storage}}", fake_storage.entry)

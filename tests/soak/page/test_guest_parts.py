@@ -121,6 +121,8 @@ def test_cloud_init_is_configured_and_its_drive_regenerated(page: Page, server: 
     assert details(server).settings["sshkeys"] == "ssh-ed25519%20AAAAC3Nz%20anna%40laptop"
     edit(page, "Addresses of net0")
     pick(page, "IPv4", "static")
+    press(page, "OK")
+    expect(page.get_by_role("dialog")).to_contain_text("Enter a value.")
     page.get_by_role("dialog").get_by_label("IPv4 address").fill("192.0.2.5/24")
     page.get_by_role("dialog").get_by_label("IPv4 gateway").fill("192.0.2.1")
     pick(page, "IPv6", "auto")

@@ -46,6 +46,7 @@ def test_a_change_that_weakens_ha_is_warned_of_before_and_in_german(browser: Bro
             return file.text if (file := cluster.nodes["n1"].store.read(path)) else ""
 
         cluster.run(set_up(cluster.nodes))
+        cluster.nodes.patch.setattr("kvorum.core.node_memory.could_give", lambda size: True)
         page.set_default_timeout(DEADLINE_S * 1000)
         page.context.add_cookies(
             [{"name": "PVEAuthCookie", "value": served_cluster.TICKET, "url": cluster.url}]
@@ -66,8 +67,10 @@ def test_a_change_that_weakens_ha_is_warned_of_before_and_in_german(browser: Bro
         cluster.run(until(lambda: cluster.nodes.ha_state(102) == "started"))
         go_to(page, "#/datacenter/storage")
         page.get_by_role("button", name=re.compile("shared entfernen|Entfernen:? shared")).click()
-        agree(
-            page,
-            "VM 100, 101, 102 auf keinem anderen Knoten starten. Grund: Storage shared ist",
-            lambda: ": shared" not in text("storage.cfg"),
+        dialog = page.get_by_role("dialog")
+        expect(dialog.get_by_role("alert")).to_contain_text(
+            "starten danach nicht mehr: VM 100 (scsi0), VM 101"
         )
+        dialog.locator("[type=submit]").click()
+        dialog.wait_for(state="detached")
+        assert ": shared" not in text("storage.cfg")

@@ -7,7 +7,7 @@ from pathlib import Path
 import fake_zfs
 import pytest
 from permits import ANYTHING
-from three_nodes import TaskFailed, ThreeNodes
+from three_nodes import ThreeNodes
 
 from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import config_path
@@ -93,11 +93,11 @@ async def test_only_force_removes_a_disk_with_the_snapshots_of_another_program(
         assert f"'zfs destroy tank/{disk}@{DAILY}', and then the disk with 'pvesm free" in task.log
         assert zfs.snapshots(f"tank/{disk}") == [DAILY]
 
-    with pytest.raises(TaskFailed, match=f"another program has made \\({DAILY}\\).* --force 1"):
+    with pytest.raises(KvorumError, match=f"another program has made \\({DAILY}\\).* --force 1"):
         await three_nodes.run("DELETE", f"{CONTENT}/tank:vm-103-disk-0")
     await three_nodes.run("DELETE", f"{CONTENT}/tank:vm-103-disk-0", {"force": 1})
     zfs.run("create", "tank/vm-102-disk-0/photos")
-    with pytest.raises(TaskFailed, match="not a VM's disk"):
+    with pytest.raises(KvorumError, match="not a VM's disk"):
         await three_nodes.run("DELETE", f"{CONTENT}/tank:vm-102-disk-0", {"force": 1})
     assert "vm-103-disk-0" not in zfs.children("tank") and pool.disk("vm-102-disk-0").exists()
 

@@ -14,7 +14,7 @@ import pytest
 import served_cluster
 from aiohttp import web
 from fake_hardware import Hardware
-from guest_steps import visit, wait_until
+from guest_steps import choose, visit, wait_until
 from metrics_world import http_server
 from page_steps import go_to, open_section, press
 from playwright.sync_api import Browser, Page, expect
@@ -380,3 +380,35 @@ def test_a_metric_server_is_tested_added_changed_and_removed(
     root.get_by_role("menuitem", name="Remove").click()
     finish(root, "Remove")
     expect(servers).to_contain_text("No metric server is set up.")
+
+
+def test_a_removal_first_shows_what_depends_on_its_object(root: Page, api: Api) -> None:
+    api("POST", "/cluster/backup", id="nightly", vmid="102", storage="local", schedule="02:00")
+    visit(root, "102")
+    root.get_by_role("button", name="More").click()
+    root.get_by_role("menuitem", name="Delete…").click()
+    expect(root.get_by_role("dialog")).to_contain_text("have no other guest, and are removed: nightly.")
+    finish(root, "Cancel")
+    api("DELETE", "/cluster/backup/nightly")
+
+
+def test_a_disk_keeps_its_options_when_it_is_attached_again_and_cannot_outgrow_its_storage(
+    root: Page, api: Api, cluster: ServedCluster
+) -> None:
+    path, dialog = "/nodes/n3/qemu/102/config", root.get_by_role("dialog")
+    api("PUT", path, scsi4="shared:0.01,backup=0,discard=on,ssd=1")
+    before = cluster.nodes.config(102).disks["scsi4"]
+    visit(root, "102/hardware")
+    choose(root, "Disk scsi4", "Enlarge…")
+    dialog.get_by_label("By how much").fill("1048576")
+    expect(dialog).to_contain_text(re.compile(r"Size: 10\.?\d* MiB → 1\S* [TP]iB"))
+    press(root, "Enlarge…")
+    expect(dialog).to_contain_text("but the whole storage shared has only")
+    finish(root, "Cancel")
+    choose(root, "Disk scsi4", "Detach")
+    finish(root, "Detach")
+    choose(root, "Unused disk unused0", "Attach")
+    expect(dialog.get_by_label("Exclude from backups")).to_be_checked()
+    finish(root, "OK")
+    after = cluster.nodes.config(102).disks["scsi4"]
+    assert after.file == before.file and {**after.options, "size": ""} == {**before.options, "size": ""}

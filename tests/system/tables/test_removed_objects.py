@@ -144,7 +144,10 @@ async def test_a_vm_never_gets_a_new_mapping_in_the_place_of_a_removed_one_unask
         first = await warnings_of(cluster, "POST", path, **new)
         assert f"is named by VM {vmid};" in first and "ann@pve has PVEAdmin" in first
         removal = await warnings_of(cluster, "DELETE", f"{path}/share")
-        assert f"is named by VM {vmid};" in removal and "were removed: ann@pve has PVEAdmin" in removal
+        assert (
+            f"can't start without it: VM {vmid}." in removal
+            and "were removed: ann@pve has PVEAdmin" in removal
+        )
         with pytest.raises(Conflict, match=f"is still named by VM {vmid};"):
             await cluster.call("POST", path, new)
         if kind == "usb":
@@ -167,7 +170,7 @@ async def test_a_storage_leaves_its_pools_and_its_vms_are_named(three_nodes: Thr
     )
     await grant(cluster, "/storage", role="PVEDatastoreAdmin")
     removal = await warnings_of(cluster, "DELETE", "/storage/drip", ANN)
-    assert "were removed; ask an administrator" in removal and "is named by 1 VM;" in removal
+    assert "were removed; ask an administrator" in removal and "without it: 1 that you may not see" in removal
     assert "pool:ann:::local:" in Edit(cluster.store).text("user.cfg")
     assert "is named by VM 100;" in await warnings_of(cluster, "POST", "/storage", **new)
 

@@ -574,10 +574,10 @@ async def test_a_refusal_names_the_claim_and_root_can_insist_unless_the_disk_is_
     for vmid, type, reason, make in _claims():
         case = await Case.new(cluster, vmid, base=type == "linked-clone")
         async with make(case):
-            with pytest.raises(TaskFailed, match="can't be removed, because") as refusal:
+            with pytest.raises(KvorumError, match="can't be removed, because") as refusal:
                 await case.free()
             assert reason in str(refusal.value) and ("--force 1" in str(refusal.value)) == (type not in FIRM)
-            with pytest.raises(TaskFailed) if type in FIRM else contextlib.nullcontext():
+            with pytest.raises(KvorumError) if type in FIRM else contextlib.nullcontext():
                 await case.free(force=1)
             assert case.survived == (type in FIRM), reason
 
@@ -588,7 +588,7 @@ async def test_a_refusal_does_not_suggest_force_if_a_linked_clone_would_refuse_i
     case = await Case.new(cluster, 100, base=True)
     await case.configure(f"template: 1\nscsi0: {case.volume}\n")
     async with cloned(case):
-        with pytest.raises(TaskFailed, match="remove the clones first") as refusal:
+        with pytest.raises(KvorumError, match="remove the clones first") as refusal:
             await case.free()
     assert "--force" not in str(refusal.value) and case.survived
 
@@ -629,7 +629,7 @@ async def test_a_guest_on_another_node_claims_only_shared_disks(cluster: ThreeNo
     await cluster.create(100, "n2", scsi0="local:0.001", scsi1="shared:0.001", start=1)
     await until(lambda: any(record.pid for record in read_records(cluster["n1"].store).get("n2", ())))
     shared = cluster.config(100).disks["scsi1"].file
-    with pytest.raises(TaskFailed, match="VM 100 is running on node 'n2'"):
+    with pytest.raises(KvorumError, match="VM 100 is running on node 'n2'"):
         await cluster.run("DELETE", f"/nodes/n1/storage/shared/content/{shared}", {"force": 1})
     namesake = await Case.new(cluster, 100)
     assert namesake.volume == cluster.config(100).disks["scsi0"].volume

@@ -186,6 +186,7 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
     }
     assert open_to_all == {
         ("GET", "/kvorum/storage-kinds"),
+        ("GET", "/kvorum/dependents"),  # checks the right to manage the object
         ("GET", "/kvorum/cluster/networks"),  # both list only what the caller may see
         ("GET", "/kvorum/cluster/forwards"),
         ("GET", "/kvorum/cluster/guest-addresses"),  # checks the rights on each guest

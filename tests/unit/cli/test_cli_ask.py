@@ -20,13 +20,15 @@ DEADLINE_S = 20.0
 class Terminal:
     """Runs a command on its own terminal."""
 
-    def __init__(self, root: Path, *argv: str, program: str = "pvecm") -> None:
+    def __init__(self, root: Path, *argv: str, program: str = "pvecm", in_script: bool = False) -> None:
         self.seen = ""
         self._pid, self._fd = pty.fork()
         if self._pid == 0:
             code = "import sys; from kvorum.cli.main import main; sys.exit(main(sys.argv[1], sys.argv[2:]))"
             os.environ["KVORUM_ROOT"] = str(root)
-            os.execv(sys.executable, [sys.executable, "-c", code, program, *argv])
+            script = ["/bin/sh", "-c", '"$@"; exit $?', "script"] if in_script else []
+            words = [*script, sys.executable, "-c", code, program, *argv]
+            os.execv(words[0], words)
 
     def expect(self, text: str) -> None:
         """Reads until ``text`` appears. Discards the output up to and including ``text``."""
@@ -197,14 +199,27 @@ def test_an_optional_value_is_asked_for_unless_another_way_was_given(
     assert (questions, answers) == ((["Password of q1: "], {"password": "secret"}) if prompts else ([], {}))
 
 
-@pytest.mark.parametrize("answer", ["yes", "no", ""])
-def test_the_removal_of_a_storage_asks_first_if_a_guest_needs_it(api, tmp_path: Path, answer: str) -> None:
-    warnings = ["storage 'fast' is named by VM 100"] if answer else []
-    api.answer("POST /kvorum/cluster/ha/preview-storage", {"warnings": warnings})
+def dependents(api, *, breaks: bool) -> None:
+    api.answer("GET /kvorum/dependents", [{"message": "These guests need it: VM 100.", "breaks": breaks}])
     api.answer("DELETE /storage/fast", None)
+
+
+@pytest.mark.parametrize("answer", ["yes", "no", ""])
+def test_a_typed_removal_shows_the_dependents_and_asks_if_one_breaks(
+    api, tmp_path: Path, answer: str
+) -> None:
+    dependents(api, breaks=bool(answer))
     terminal = Terminal(tmp_path, "remove", "fast", program="pvesm")
+    terminal.expect("These guests need it: VM 100.\n")
     if answer:
-        terminal.expect(f"{warnings[0]}\nRemove storage 'fast' all the same (yes/no)? ")
+        terminal.expect("Continue all the same (yes/no)? ")
         terminal.type(answer)
     assert terminal.end() == (255 if answer == "no" else 0)
     assert (api.requests[-1][0] == "DELETE") == (answer != "no")
+
+
+def test_a_script_at_a_terminal_is_not_asked(api, tmp_path: Path) -> None:
+    dependents(api, breaks=True)
+    terminal = Terminal(tmp_path, "remove", "fast", program="pvesm", in_script=True)
+    assert terminal.end() == 0
+    assert [request[0] for request in api.requests] == ["DELETE"]

@@ -43,7 +43,7 @@ EXCEPTIONS = {
         operations/snapshots/memory operations/snapshots/snapshots:roll_back ha/requests/managed:check
         operations/migration/departure operations/migration/outgoing:check_qemu_allows
         operations/migration/request:problems operations/migration/source operations/migration/target
-        operations/volumes/unfinished:_keep_old_disks""",
+        operations/sizes:check_memory operations/volumes/unfinished:_keep_old_disks""",
     "only VMs have CDs, TPMs, agents, mapped devices and imports": """
         placement/rules ha/outlook/preconditions operations/clone/clone operations/disk_move/move:check
         lifecycle/manager:agent lifecycle/manager:trim guests/obstacles problems/checks/packages

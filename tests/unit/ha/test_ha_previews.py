@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from typing import Any
-from unittest import mock
 
 import pytest
 from fit_cluster import LOCAL, NIC, SHARED, Cluster, offer
@@ -13,7 +12,6 @@ from kvorum.ha.methods import previews
 from kvorum.ha.methods.previews import GuestChange, NewResource, Preview, StorageChange
 from kvorum.ha.status.reports import CRM, CrmReport, encode
 from kvorum.interface import Context, Identity, Services
-from kvorum.storage import named_by
 
 CARD = "net0=virtio,bridge=vmbr1"
 
@@ -72,11 +70,7 @@ async def test_a_preview_needs_the_rights_of_the_change() -> None:
 
 
 @pytest.mark.parametrize(("text", "storage"), [(SHARED, "nas"), (LOCAL, "local")])
-async def test_the_loss_of_a_storage_is_warned_of(
-    text: str, storage: str, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setattr(named_by, "replica_warnings", mock.AsyncMock(return_value=[]))
-
+async def test_the_loss_of_a_storage_is_warned_of(text: str, storage: str) -> None:
     async def said(user: str = "root@pam", **change: Any) -> list[str]:
         return causes(
             await previews.preview_storage(
@@ -84,7 +78,7 @@ async def test_the_loss_of_a_storage_is_warned_of(
             )
         )
 
-    assert await said(remove=True) == ["storage-has-guests", "ha-stays-off storage"]
+    assert await said(remove=True) == ["ha-stays-off storage"]
     assert await said() == await said(nodes="n1") == ["ha-stays-off storage"]
     assert await said(nodes="n1,n2") == await said("stranger@pve") == []
 

@@ -82,6 +82,7 @@ authkey.pub authkey.pub.old datacenter.cfg disk-ids/{vmid} domains.cfg identitie
 pve-root-ca.pem pve-www.key sessions.json priv/authkey.key priv/corosync-authkey.next priv/ha.key
 priv/heartbeat priv/ha.key.next priv/notifications.cfg priv/pve-root-ca.key priv/qdevice/hostkey
 priv/qdevice/qdevice-net-node.p12 waivers/{vmid} replaced-disks/{vmid} backup-removals.json
+detached-disks/{vmid}
 backup-owners.json priv/checks/{vmid}
 priv/qdevice/qnetd-cacert.crt priv/realm/{name}.pw priv/shadow.cfg priv/storage/{name}.login
 priv/storage/{name}.enc priv/storage/{name}.master.pem priv/storage/old-keys/{name}.enc

@@ -178,7 +178,7 @@ def test_an_empty_pvedaemon_loads_no_unused_feature(tmp_path: Path) -> None:
         kvorum.acme kvorum.metrics kvorum.rolling kvorum.firewall kvorum.backup.restore kvorum.node.setup
         kvorum.replication.service kvorum.ha.daemons.agent kvorum.storage.kinds.esxi kvorum.access.directory
     """
-    check_modules(modules, 898, unneeded)
+    check_modules(modules, 900, unneeded)
 
 
 @pytest.mark.parametrize(

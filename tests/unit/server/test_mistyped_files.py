@@ -126,6 +126,7 @@ ha/manager_status job-runs.json link-change.json notification-state.json pve-roo
 mapping/removed removed-nodes.json renamed-nodes.json replicated/{vmid} verified/{vmid} sessions.json
 absences/{node} ha/rescued/{vmid} protection-gaps.json
 paused-after-restore replaced-disks/{vmid} waivers/{vmid} backup-pins.json backup-removals.json
+detached-disks/{vmid}
 backup-owners.json backup-news.json
 """
 """The store itself checks corosync.conf, and SSH and Ceph their own files. Only Kvorum writes the others."""

@@ -91,6 +91,7 @@ export function AllTokensTab({ cluster }: { cluster: Cluster }) {
             <ConfirmDialog
               title={a.removeAsk(id)}
               text={a.tokens.removeText}
+              affects={{ type: "token", id: `${user.userid}!${tokenid}` }}
               run={() => deleteToken(user.userid, tokenid)}
               onClose={close}
             />,

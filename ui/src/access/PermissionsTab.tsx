@@ -193,6 +193,7 @@ function Roles({ cluster }: { cluster: Cluster }) {
       <ConfirmDialog
         title={a.removeAsk(roleid)}
         text={a.roles.removeText}
+        affects={{ type: "role", id: roleid }}
         run={() => removeEntry("roles", roleid)}
         onClose={close}
       />,

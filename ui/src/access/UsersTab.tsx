@@ -103,6 +103,7 @@ function Users({ cluster }: { cluster: Cluster }) {
             <ConfirmDialog
               title={a.removeAsk(userid)}
               text={a.users.removeText}
+              affects={{ type: "user", id: userid }}
               run={() => removeEntry("users", userid)}
               onClose={close}
             />,
@@ -279,6 +280,7 @@ function Groups({ cluster }: { cluster: Cluster }) {
       <ConfirmDialog
         title={a.removeAsk(groupid)}
         text={a.groups.removeText}
+        affects={{ type: "group", id: groupid }}
         run={() => removeEntry("groups", groupid)}
         onClose={close}
       />,

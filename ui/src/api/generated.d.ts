@@ -2438,6 +2438,15 @@ export interface Answers {
   };
   "POST /kvorum/copies/{}/clone": { data: string };
   "POST /kvorum/copies/{}/recover": { data: string };
+  "GET /kvorum/dependents": {
+    data: Array<{
+      code: "cannot-start" | "loses-unused-disk" | "snapshot-breaks" | "replica-lost" | "storage-breaks" | "uses-network" | "job-fails" | "job-loses-place" | "job-keeps-guest" | "no-backups" | "no-scheduled-snapshots" | "no-snapshots" | "job-skips-guest" | "ha-stays-off" | "sync-ends" | "no-recipient" | "forward-breaks" | "no-renewal" | "snapshot-stays" | "snapshot-goes" | "storage-goes" | "leaves-job" | "job-goes" | "job-disabled" | "replication-goes" | "leaves-ha" | "leaves-rule" | "forward-goes" | "token-goes" | "user-disabled" | "member-loses-rights" | "permission-goes" | "leaves-pool" | "leaves-target";
+      breaks: 0 | 1;
+      names: Array<string>;
+      more: number;
+      message: string;
+    }>;
+  };
   "GET /kvorum/file-restore": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/file-restore/list": {
     data: Array<{
@@ -2455,6 +2464,9 @@ export interface Answers {
   "POST /kvorum/firewall/trial": { data: null };
   "GET /kvorum/guests": { data: Array<{ name: string; subdir: string }> };
   "GET /kvorum/guests/{}": { data: Array<{ name: string; subdir: string }> };
+  "GET /kvorum/guests/{}/detached-disks": {
+    data: { [key: string]: { key: string; options: { [key: string]: string } } };
+  };
   "GET /kvorum/guests/{}/go-back": {
     data: {
       state: string;
@@ -3058,6 +3070,7 @@ export interface Answers {
       obstacles: Array<{ code: string; message: string; values: { [key: string]: string } }>;
       notes: Array<{ code: string; message: string; values: { [key: string]: string } }>;
       wake?: string;
+      can_wake: 0 | 1;
     };
   };
   "POST /kvorum/nodes/{}/sleep": { data: string };

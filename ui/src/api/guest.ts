@@ -1,11 +1,11 @@
 /** The requests of a guest's tabs and of the wizard: devices, options, snapshots, consoles, new guests. */
 
 import type { Answer, Having, Row } from "./answers";
-import { call } from "./client";
+import { ApiError, call } from "./client";
 import { callAndRefresh, refreshAll, reread, startTask, useGuest, useLive } from "./live";
 import { containerPath, guestPath, nodePath, vmPath, type GuestPlace, type GuestType } from "./paths";
-import { useQueries } from "./query";
-import { NOTHING, on } from "./topics";
+import { useQueries, useQuery } from "./query";
+import { NOTHING, on, ONE_LOOK } from "./topics";
 
 /**
  * A row of GET …/pending. `value` is the current value, and `pending` is the value after the next start.
@@ -117,9 +117,22 @@ async function sendSettings<T>(settings: Settings, send: (parameters: Settings) 
   }
 }
 
+/** Has the server refuse a size that the whole storage or node could not hold. */
+async function sendIfFitting<T>(values: Settings, send: (parameters: Settings) => Promise<T>): Promise<T> {
+  try {
+    return await send({ ...values, "kvorum-must-fit": 1 });
+  } catch (error) {
+    // During an update of the cluster, the guest's node may not know this parameter yet.
+    if (error instanceof ApiError && "kvorum-must-fit" in error.fields) return send(values);
+    throw error;
+  }
+}
+
 /** Changes settings without a task. Ends when the page has the new values and digest for the next edit. */
 export async function setOptions(guest: GuestPlace, settings: Settings): Promise<void> {
-  await sendSettings(settings, (parameters) => call("PUT", `${guestPath(guest)}/config`, parameters));
+  const send = (values: Settings) =>
+    sendSettings(values, (parameters) => call("PUT", `${guestPath(guest)}/config`, parameters));
+  await (guest.type === "qemu" && "memory" in settings ? sendIfFitting(settings, send) : send(settings));
   await Promise.all(["pending", "config"].map((key) => reread([key, guest.vmid, guest.node])));
 }
 
@@ -148,7 +161,20 @@ export async function growDisk(
   size: string,
   digest?: string,
 ): Promise<string> {
-  return startTask("PUT", `${guestPath(guest)}/resize`, { disk, size, digest });
+  return sendIfFitting({ disk, size, digest }, (values) =>
+    startTask("PUT", `${guestPath(guest)}/resize`, values),
+  );
+}
+
+/** Returns the key and the options that an unused disk had before it was detached, if they are known. */
+export function useFormerDrive({ vmid }: GuestPlace, key: string) {
+  const { data, isFetchedAfterMount } = useQuery({
+    queryKey: ["detached", vmid],
+    changedBy: ONE_LOOK,
+    queryFn: () => call("GET", `/kvorum/guests/${vmid}/detached-disks`),
+    gcTime: 0,
+  });
+  return { former: data?.[key], isKnown: isFetchedAfterMount };
 }
 
 /** Moves a VM's disk, or a stopped container's volume, to another storage. `delete` removes the old volume. */

@@ -23,5 +23,5 @@ export const previewResource = (sid: string, isStarted: boolean) =>
   warningsOf(call("POST", "/kvorum/cluster/ha/preview-resource", { sid, started: Number(isStarted) }));
 
 /** Without `nodes`, no node keeps the storage. */
-export const previewStorage = (storage: string, change: { nodes?: string | undefined; remove?: 1 }) =>
+export const previewStorage = (storage: string, change: { nodes?: string | undefined }) =>
   warningsOf(call("POST", "/kvorum/cluster/ha/preview-storage", { storage, ...change }));

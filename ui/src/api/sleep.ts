@@ -9,21 +9,28 @@ export type SleepPlan = Answer<"/kvorum/nodes/{}/sleep">;
 export type SleepRemark = SleepPlan["notes"][number];
 
 export const useSleepPlan = (node: string) =>
-  useLive(["sleep", node], `/kvorum${nodePath(node)}/sleep`, [...QUORUM, on.file(`nodes/${node}/`)]);
+  useLive(["sleep", node], `/kvorum${nodePath(node)}/sleep`, [
+    ...QUORUM,
+    on.taskEnd,
+    on.file(`nodes/${node}/`),
+  ]);
 
 export interface SleepRequest {
   /** A schedule, or "never". */
   wake: string;
   test: boolean;
   secondVote: boolean;
+  /** The MAC address of the card that wakes the node, if the node knows no way itself. */
+  card: string | undefined;
 }
 
 /** Starts the task that switches a node off, and returns the task's UPID. */
-export const sleepNode = (node: string, { wake, test, secondVote }: SleepRequest): Promise<string> =>
+export const sleepNode = (node: string, { wake, test, secondVote, card }: SleepRequest): Promise<string> =>
   callAndRefresh("POST", `/kvorum${nodePath(node)}/sleep`, {
     wake,
     test: Number(test),
     "second-vote": Number(secondVote),
+    wakeonlan: card,
   });
 
 /** Sends the wake-on-LAN packet. */

@@ -45,11 +45,13 @@ export type ShownWarning = Warning & { since: number; setting: string | undefine
 
 /** The codes that get no box: a dialog has said it before, a view shows it in place, or nothing is to be done. */
 const QUIET = new Set<string | undefined>([
+  "breaks-dependents",
   "change-pending",
   "ha-replica-pending",
   "image-not-refreshed",
   "node-not-shut-down",
   "snapshot-job-leaves-out",
+  "storage-has-guests",
   "storage-untested",
   "sync-ended",
   "sync-pending",

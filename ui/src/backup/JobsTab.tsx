@@ -221,6 +221,7 @@ function RemoveDialog({ job, name, onClose }: { job: BackupJob; name: string; on
   return (
     <Dialog
       title={texts.removeAsk(name)}
+      affects={{ type: "backup-job", id: job.id }}
       attempt={state}
       submit={texts.remove}
       danger

@@ -57,6 +57,7 @@ export function Accounts({ cluster }: { cluster: Cluster }) {
       <FormDialog
         title={a.deactivateAsk(name)}
         submit={a.deactivate}
+        affects={{ type: "acme-account", id: name }}
         initial={{ force: "0" }}
         fields={() => [{ name: "force", label: a.force, kind: "check" }]}
         save={(values) => finished(deactivateAccount(name, values))}

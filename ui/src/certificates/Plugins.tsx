@@ -29,6 +29,7 @@ export function Plugins({ cluster }: { cluster: Cluster }) {
       <ConfirmDialog
         title={a.removePluginAsk(id)}
         text={a.removePluginText}
+        affects={{ type: "acme-plugin", id }}
         run={() => removePlugin(id)}
         onClose={close}
       />,

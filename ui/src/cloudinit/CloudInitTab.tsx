@@ -213,6 +213,7 @@ function AddressFields({ value, error, onChange }: Pick<FieldProps, "value" | "e
             value={form.ip}
             onChange={(ip) => set({ ip })}
             hint={t.network.cidrHint}
+            isRequired
           />
           <Field id="gw" label={t.network.gateway} value={form.gw} onChange={(gw) => set({ gw })} />
         </div>
@@ -226,7 +227,13 @@ function AddressFields({ value, error, onChange }: Pick<FieldProps, "value" | "e
       />
       {form.mode6 === "static" && (
         <div className="kv-pair">
-          <Field id="ip6" label={t.network.cidr6} value={form.ip6} onChange={(ip6) => set({ ip6 })} />
+          <Field
+            id="ip6"
+            label={t.network.cidr6}
+            value={form.ip6}
+            onChange={(ip6) => set({ ip6 })}
+            isRequired
+          />
           <Field id="gw6" label={t.network.gateway6} value={form.gw6} onChange={(gw6) => set({ gw6 })} />
         </div>
       )}

@@ -30,6 +30,7 @@ export function RemoveDialog({
   return (
     <Dialog
       title={t.removal.title(node)}
+      affects={{ type: "node", id: node }}
       attempt={state}
       submit={t.removal.submit}
       ready={guests.length === 0 || giveUp}

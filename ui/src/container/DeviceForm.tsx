@@ -2,7 +2,7 @@
 
 import { useState } from "react";
 import { useContainerDevices } from "../api/containers";
-import { setOptions, type PendingRow, type Settings } from "../api/guest";
+import { setOptions, useFormerDrive, type PendingRow, type Settings } from "../api/guest";
 import { previewSettings } from "../api/previews";
 import { Edited } from "../guest/Edited";
 import { isOn } from "../guest/mounts";
@@ -29,7 +29,9 @@ interface Props {
 }
 
 export function DeviceForm(props: Props) {
-  const Dialog = { memory: Limits, cpu: Limits, nic: Card, dev: HostDevice }[props.form as string] ?? Mount;
+  const Dialog =
+    { memory: Limits, cpu: Limits, nic: Card, dev: HostDevice, unused: FormerMount }[props.form as string] ??
+    Mount;
   return <Dialog {...props} />;
 }
 
@@ -114,10 +116,17 @@ function Limits(props: Props) {
   );
 }
 
-function Mount(props: Props) {
+/** Attaches an unused volume with the path and the options that it had before. */
+function FormerMount(props: Props) {
+  const { former, isKnown } = useFormerDrive(props.guest, props.editedKey ?? "");
+  return isKnown && <Mount {...props} former={former?.key.startsWith("mp") ? former.options : {}} />;
+}
+
+function Mount({ former, ...props }: Props & { former?: Values }) {
   const { fields: f } = useContainerText();
   const { fields, proposed, formatOn } = useFields(props.guest.node);
-  const { key, before, toSettings } = useSetting(props, "mp", "volume");
+  const { key, before: present, toSettings } = useSetting(props, "mp", "volume");
+  const before = { ...former, ...present };
   const isBound = props.form === "bind";
   const isNewVolume = !isBound && props.editedKey === undefined;
   const included = isOn(before.backup) ? "1" : "";
@@ -153,6 +162,7 @@ function Mount(props: Props) {
       names={[key]}
       toSettings={({ storage = "", gib = "", owners, ro, shared, backup, ...options }) =>
         toSettings({
+          ...former,
           ...options,
           ...(isBound ? { shared: flag(shared) } : { backup: backup === "0" ? "0" : included }),
           ...(isNewVolume && { volume: `${storage}:${gib}`, format: formatOn(storage) }),

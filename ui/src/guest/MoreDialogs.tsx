@@ -36,6 +36,7 @@ export function RemoveDialog({ guest, onClose }: Props) {
   return (
     <Dialog
       title={t.guest.removeOf(labelOf(guest))}
+      affects={{ type: "guest", id: String(guest.vmid), purge: 1 }}
       attempt={{ failure, working }}
       submit={t.guest.removeWord}
       danger

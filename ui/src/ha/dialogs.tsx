@@ -304,6 +304,7 @@ export function RemoveDialog({ sid, name, onClose }: { sid: string; name: string
   return (
     <Dialog
       title={t.ha.removeAsk(name)}
+      affects={{ type: "ha-resource", id: sid }}
       attempt={{ failure, working }}
       submit={t.ha.remove}
       danger

@@ -1,19 +1,37 @@
 /** The dialogs that add or edit each kind of device, and those that enlarge, attach, detach or remove one. */
 
 import { useState, type ReactNode } from "react";
-import { growDisk, setDevices, setOptions, type PendingRow, type Settings } from "../api/guest";
+import {
+  growDisk,
+  setDevices,
+  setOptions,
+  useFormerDrive,
+  useStorages,
+  type PendingRow,
+  type Settings,
+} from "../api/guest";
 import { previewSettings } from "../api/previews";
 import { Edited } from "../guest/Edited";
-import { freeKey } from "../guest/properties";
-import { useText } from "../i18n/text";
+import { freeKey, readProperties } from "../guest/properties";
+import { useLanguage, useText } from "../i18n/text";
+import { bytes } from "../i18n/units";
 import { Dialog } from "../shell/Dialog";
-import { plain, SelectField } from "../shell/fields";
+import { SelectField } from "../shell/fields";
 import { Field, useAttempt } from "../shell/form";
 import { useTaskFocus } from "../tasks/focus";
 import type { Guest } from "../tree/model";
 import { driveFile } from "./describe";
 import { EnrollDialog } from "./EnrollDialog";
-import { canHaveThread, diskValue, DEFAULT_DISK, readDisk, withoutThread } from "./disk";
+import {
+  canHaveThread,
+  diskValue,
+  DEFAULT_DISK,
+  GIB,
+  readDisk,
+  sizeInBytes,
+  withoutThread,
+  type DiskForm,
+} from "./disk";
 import { BUSES, CdFields, cdValue, DiskFields } from "./drives";
 import {
   CpuFields,
@@ -305,10 +323,15 @@ function ChoiceDialog({
 }
 
 export function GrowDialog({ guest, config, onClose, disk }: GuestProps & { disk: string }) {
-  const t = useText();
+  const { t, language } = useLanguage();
   const { follow } = useTaskFocus();
   const [gib, setGib] = useState("");
   const { errors, attempt, ...state } = useAttempt("size");
+  const isValid = /^\d+(\.\d+)?$/.test(gib) && Number(gib) > 0;
+  const setting = readProperties(config[disk] ?? "", "file");
+  const size = sizeInBytes(setting.size ?? "");
+  const [storage = ""] = (setting.file ?? setting.volume ?? "").split(":");
+  const { total, avail } = useStorages(guest.node).data?.find((row) => row.storage === storage) ?? {};
   const submit = () =>
     attempt(async () => {
       follow(await growDisk(guest, disk, `+${gib}G`, config.digest));
@@ -319,10 +342,21 @@ export function GrowDialog({ guest, config, onClose, disk }: GuestProps & { disk
       title={t.hardware.growOf(disk)}
       attempt={state}
       submit={t.hardware.grow}
-      ready={/^\d+(\.\d+)?$/.test(gib) && Number(gib) > 0}
+      ready={isValid}
       onSubmit={() => void submit()}
       onClose={onClose}
     >
+      {size !== undefined && (
+        <p>
+          {t.hardware.growFrom(
+            bytes(size, language),
+            isValid ? bytes(size + Number(gib) * GIB, language) : "…",
+          )}
+        </p>
+      )}
+      {total !== undefined && avail !== undefined && (
+        <p>{t.hardware.growOn(storage, bytes(avail, language), bytes(total, language))}</p>
+      )}
       <Field
         id="size"
         label={t.hardware.growBy}
@@ -345,28 +379,51 @@ function AttachDialog({
   usedKeys,
 }: GuestProps & { device: Device; usedKeys: string[] }) {
   const t = useText();
-  const [bus, setBus] = useState("scsi");
-  const key = freeKey(bus, usedKeys);
+  const { former, isKnown } = useFormerDrive(guest, device.key);
+  const [chosenBus, setBus] = useState<string>();
+  const [edited, setDisk] = useState<DiskForm>();
+  const formerBus = BUSES.find(({ value }) => former?.key.startsWith(value))?.value;
+  const bus = chosenBus ?? formerBus ?? "scsi";
+  // The former key keeps the disk's name inside the guest, and its place in the backups.
+  const key =
+    former && bus === formerBus && !usedKeys.includes(former.key) ? former.key : freeKey(bus, usedKeys);
+  const offersThread = canHaveThread(key, config.scsihw);
+  const disk = edited ?? {
+    ...readDisk(device.next?.[device.key] ?? ""),
+    options: formerBus ? { ...former?.options } : {},
+  };
   return (
     <SettingsDialog
       guest={guest}
       config={config}
       onClose={onClose}
       title={t.hardware.attachOf(device.key)}
-      getChanges={() => ({ [key]: device.next?.[device.key] ?? "" })}
+      getChanges={() => ({ [key]: diskValue(offersThread ? disk : withoutThread(disk)) })}
+      ready={isKnown}
       fields={[key]}
     >
-      {(errors) => (
-        <SelectField
-          id="bus"
-          label={t.hardware.bus}
-          value={bus}
-          options={plain(BUSES.map(({ value }) => value))}
-          onChange={setBus}
-          hint={key}
-          error={errors[key]}
-        />
-      )}
+      {(errors) =>
+        isKnown && (
+          <>
+            <SelectField
+              id="bus"
+              label={t.hardware.bus}
+              value={bus}
+              options={BUSES}
+              onChange={setBus}
+              hint={key}
+            />
+            <DiskFields
+              node={guest.node}
+              disk={disk}
+              onChange={setDisk}
+              offersThread={offersThread}
+              isNew={false}
+              error={errors[key]}
+            />
+          </>
+        )
+      }
     </SettingsDialog>
   );
 }

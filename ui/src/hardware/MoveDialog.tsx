@@ -32,9 +32,10 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
   const { follow } = useTaskFocus();
   const [storage, setStorage] = useState("");
   const [chosenFormat, setFormat] = useState<string>();
-  const { formatOn } = useDefaultFormat(guest.node);
+  const { snapshotFormatOn } = useDefaultFormat(guest.node);
   // A TPM's state is always raw.
-  const format = chosenFormat ?? (isVm(guest) && !disk.startsWith("tpmstate") ? formatOn(storage) : "");
+  const format =
+    chosenFormat ?? (isVm(guest) && !disk.startsWith("tpmstate") ? snapshotFormatOn(storage) : "");
   const [deleteSource, setDeleteSource] = useState(false);
   const mustStop = mustStopToMove(guest);
   const { errors, attempt, ...state } = useAttempt("storage", "format");
@@ -53,6 +54,11 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
       title={t.parts.moveOf(disk)}
       attempt={state}
       submit={t.parts.moveWord}
+      affects={
+        storage === ""
+          ? undefined
+          : { type: "disk", id: `${guest.vmid}/${disk}`, storage, format: format || undefined }
+      }
       ready={storage !== "" && !mustStop}
       onSubmit={() => void submit()}
       onClose={onClose}
@@ -71,7 +77,7 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
         label={t.hardware.format}
         value={format}
         options={[
-          { value: "", label: t.parts.sameFormat },
+          { value: "", label: t.parts.automaticFormat },
           ...plain(FORMATS.filter((name) => isVm(guest) || name !== "vmdk")),
         ]}
         onChange={setFormat}

@@ -8,9 +8,14 @@ import { defaultFormat } from "../storage/kinds";
 export function useDefaultFormat(node: string) {
   const storages = useStorages(node).data;
   const kinds = useStorageKinds();
-  const formatOn = (storage: string): string => {
+  const kindOf = (storage: string) => {
     const type = storages?.find((row) => row.storage === storage)?.type;
-    return defaultFormat(kinds.data?.find((kind) => kind.type === type));
+    return kinds.data?.find((kind) => kind.type === type);
   };
-  return { formatOn, isKnown: !kinds.isPending };
+  return {
+    formatOn: (storage: string): string => defaultFormat(kindOf(storage)),
+    /** Names the format with snapshots, if there is one. Otherwise a moved disk might keep its own. */
+    snapshotFormatOn: (storage: string): string => kindOf(storage)?.capabilities.snapshots[0] ?? "",
+    isKnown: !kinds.isPending,
+  };
 }

@@ -74,9 +74,11 @@ function defaultSuffix(value: string, t: Dictionary): string {
 }
 
 function describeMemory(settings: Values, t: Dictionary): string {
-  const total = formatMib(readProperties(settings.memory ?? "512", "current").current ?? "512");
+  const memory = readProperties(settings.memory ?? "512", "current").current ?? "512";
+  const total = formatMib(memory);
   if (settings.balloon === "0") return `${total}, ${t.hardware.noBalloon}`;
-  return settings.balloon === undefined ? total : t.hardware.from(formatMib(settings.balloon), total);
+  const { balloon = memory } = settings;
+  return Number(balloon) < Number(memory) ? t.hardware.from(formatMib(balloon), total) : total;
 }
 
 export function formatMib(text: string): string {

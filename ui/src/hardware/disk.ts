@@ -50,6 +50,14 @@ export function diskValue({ file, storage, gib, image, format, options }: DiskFo
   return printProperties({ ...(file === "" ? newVolume : { file }), format, ...options }, "file");
 }
 
+export const GIB = 1024 ** 3;
+
+/** Returns the bytes of a drive's option `size`, such as `8G`, or undefined if that is no size. */
+export function sizeInBytes(size: string): number | undefined {
+  const [, number, unit = ""] = /^([\d.]+)([KMGT]?)$/.exec(size) ?? [];
+  return number === undefined ? undefined : Number(number) * 1024 ** ["", "K", "M", "G", "T"].indexOf(unit);
+}
+
 /** Returns the storages of a node that accept this content. */
 export function storagesFor(rows: readonly StorageRow[] | undefined, content: string): StorageRow[] {
   return (rows ?? []).filter((row) => row.active !== 0 && row.content.split(",").includes(content));

@@ -449,8 +449,7 @@ export const de: Dictionary = {
     removeOf: (name) => `${name} löschen?`,
     removeWord: "Löschen",
     removeText: "Das löscht die VM, ihre Konfiguration und alle ihre Festplatten.",
-    removeJobs:
-      "Die Einträge in Sicherungsjobs und in HA sowie die Replikate werden mit entfernt. Die Sicherungen bleiben erhalten.",
+    removeJobs: "Die Replikate der Jobs werden mit gelöscht. Die Sicherungen bleiben erhalten.",
     removeKeeps: (nodes) =>
       `Aufbewahrte Replikate und die eines früheren Jobs bleiben auf ${nodes}. Sie stehen unter Schutz → Replikation, bis Sie sie löschen.`,
     typeId: (vmid) => `Geben Sie zur Bestätigung ${vmid} ein`,

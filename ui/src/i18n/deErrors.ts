@@ -102,7 +102,7 @@ export const deErrors: ErrorText = {
     "cd-missing":
       "Die CD {volume} im Laufwerk {drive} von VM {vmid} gibt es auf diesem Knoten nicht. Werfen Sie sie aus.",
     "snapshots-unsupported":
-      "Die Festplatte {drive} von VM {vmid} kann in ihrem Format auf Storage {storage} keine Snapshots haben. Verschieben Sie sie nach qcow2 oder auf einen Storage mit Snapshots.",
+      "Die Festplatte {drive} von VM {vmid} kann in ihrem Format auf Storage {storage} keine Snapshots haben. Verschieben Sie sie unter Hardware im vorgeschlagenen Format, auf diesen Storage oder auf einen mit Snapshots.",
     "snapshot-needs-disk":
       "Der Snapshot {snapshot} braucht die Festplatte {drive} von VM {vmid} an ihrem Ort. Löschen Sie zuerst die Snapshots, oder behalten Sie das Original.",
     "image-unreachable":
@@ -142,6 +142,14 @@ export const deErrors: ErrorText = {
       "Storage {storage} erlaubt den Inhalt „{content}“ nicht. Erlauben Sie ihn in den Einstellungen des Storage, oder wählen Sie einen anderen.",
     "no-space":
       "Der freie Speicherplatz reicht nicht. Schaffen Sie Platz, oder wählen Sie einen anderen Storage.",
+    "disk-exceeds-storage":
+      "Die Festplatte hätte dann {size}, aber der ganze Storage {storage} hat nur {total}. Prüfen Sie die Einheit.",
+    "memory-exceeds-node":
+      "Mit {size} Arbeitsspeicher startet die VM nicht, denn Knoten {node} hat nur {total}. Geben Sie ihr weniger.",
+    "minimum-above-memory": "Das Minimum darf nicht größer sein als der Arbeitsspeicher von {memory} MiB.",
+    "reboot-would-fail":
+      "VM {vmid} läuft weiter, denn sie könnte nicht wieder starten: {volume} fehlt. Nehmen Sie das Image unter Hardware aus dem Laufwerk.",
+    "breaks-dependents": "Etwas, das davon abhängt, funktioniert nicht mehr.",
     "volume-missing": "{volume} ist nicht vorhanden.",
     "volume-needed":
       "{volume} kann nicht gelöscht werden, weil ein Gast, ein Replikat oder ein Task es noch braucht.",

@@ -101,6 +101,8 @@ export const deGuest: Shape<typeof enGuest> = {
     save: "OK",
     grow: "Vergrößern…",
     growOf: (disk) => `${disk} vergrößern`,
+    growFrom: (now, afterwards) => `Größe: ${now} → ${afterwards}`,
+    growOn: (storage, free, total) => `Auf Storage ${storage} sind ${free} von ${total} frei.`,
     growBy: "Um wie viel (GiB)",
     growText: "Festplatten können nur wachsen. Vergrößern Sie danach Partitionen und Dateisysteme in der VM.",
     detach: "Trennen",
@@ -388,8 +390,6 @@ export const deGuest: Shape<typeof enGuest> = {
     disableOf: (target) => `Replikation nach ${target} deaktivieren`,
     remove: "Entfernen",
     removeOf: (target) => `Replikation nach ${target} entfernen`,
-    endsHa: "Ohne Replikat kann HA den Gast auf keinem anderen Knoten starten.",
-    endsSync: "Bei einem Failover fehlt dann alles seit der letzten Replikation.",
     weakensHa:
       "HA braucht dieses Replikat. Nach einem Ausfall fehlt dem Gast dann alles, was er ab jetzt schreibt, oder er bleibt aus.",
     removeText: "Das löscht auch die Replikate des Jobs auf dem Zielknoten. Die VM ändert sich nicht.",

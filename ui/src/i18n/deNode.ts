@@ -64,6 +64,9 @@ export const deNode: Shape<typeof enNode> = {
   sleep: {
     wakes: "Nach Zeitplan aufwachen, um Replikate und Sicherungen nachzuholen",
     timesHint: "Zum Beispiel 03:00 oder sun 03:00. Wählen Sie eine Zeit nach dem Beginn Ihrer Sicherungen.",
+    card: "Netzwerkkarte zum Wecken (MAC-Adresse)",
+    cardHint: (node) =>
+      `${node} findet weder eine Uhr noch eine Karte zum Wecken. Schalten Sie Wake-on-LAN in der Firmware ein, und nennen Sie die Karte.`,
     test: "Zuerst das Aufwachen testen",
     testHint: "Der Knoten schläft zwei Minuten. Wacht er nicht auf, müssen Sie ihn von Hand einschalten.",
     secondVote: (other) => `${other} eine zweite Stimme geben`,
@@ -83,6 +86,9 @@ export const deNode: Shape<typeof enNode> = {
         "Auf {node} läuft noch {guests}. Verschieben Sie die Gäste, oder fahren Sie sie herunter.",
       "sync-target":
         "{node} ist Ziel einer synchronen Replikation ({jobs}). Stellen Sie sie auf asynchron um.",
+      "shell-open": "Auf {node} ist eine Shell geöffnet. Schließen Sie sie zuerst.",
+      "task-runs": "Auf {node} läuft ein Task. Warten Sie auf sein Ende, oder stoppen Sie ihn.",
+      busy: "{node} installiert Pakete, oder ein anderer Knoten liest dort Sicherungen. Versuchen Sie es später.",
       "nodes-lost": "Der Cluster braucht {node}, solange ihm {nodes} fehlt.",
       "no-quorum": "Ohne {node} haben die anderen Knoten kein Quorum.",
       "no-failover":

@@ -47,7 +47,7 @@ export const deParts: Shape<typeof enParts> = {
     enrollText:
       "Neuere Bootloader brauchen Microsofts Secure-Boot-Zertifikate von 2023. Halten Sie zuerst BitLocker an und fahren Sie die VM herunter. Die bisherige EFI-Festplatte bleibt als unbenutzte Festplatte erhalten.",
     moveText: "Die Festplatte wird kopiert. Eine laufende VM läuft weiter.",
-    sameFormat: "unverändert",
+    automaticFormat: "automatisch",
     goes: "Altes Volume löschen",
     goesText: "Sonst bleibt es als unbenutzte Festplatte erhalten.",
     give: "Anderer VM zuordnen…",

@@ -25,6 +25,7 @@ export const deTrouble: Shape<typeof enTrouble> = {
     unanswered: (what) => `${what}: keine Antwort`,
     unansweredText:
       "Es ist nicht bekannt, ob es ausgeführt wurde. Prüfen Sie die Tasks, bevor Sie es erneut versuchen.",
+    required: "Geben Sie einen Wert ein.",
     unread: {
       whole: "Geben Sie eine ganze Zahl ein, etwa 4.",
       number: "Geben Sie eine Zahl ein, etwa 1,5.",

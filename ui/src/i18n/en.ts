@@ -436,7 +436,7 @@ export const en = {
     removeOf: (name: string) => `Delete ${name}?`,
     removeWord: "Delete",
     removeText: "This deletes the VM, its configuration and all its disks.",
-    removeJobs: "It also leaves its backup jobs and HA, and its replicas are deleted. Its backups stay.",
+    removeJobs: "Its jobs' replicas are deleted too. Its backups stay.",
     removeKeeps: (nodes: string) =>
       `Kept replicas, and those of a former job, stay on ${nodes}. Protection → Replication lists them until you delete them.`,
     typeId: (vmid: number) => `Type ${vmid} to confirm`,

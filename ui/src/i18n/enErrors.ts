@@ -84,7 +84,7 @@ export const enErrors = {
       "The disk {drive} of guest {vmid} does not exist: {volume}. Check its storage, or restore a backup.",
     "cd-missing": "The CD {volume} in the drive {drive} of VM {vmid} does not exist on this node. Eject it.",
     "snapshots-unsupported":
-      "The disk {drive} of VM {vmid} can't have snapshots on storage {storage} in its format. Move it to qcow2, or to a storage with snapshots.",
+      "The disk {drive} of VM {vmid} can't have snapshots on storage {storage} in its format. Move it under Hardware, and take the proposed format, on this storage or on one with snapshots.",
     "snapshot-needs-disk":
       "Snapshot {snapshot} needs the disk {drive} of VM {vmid} where it is. Delete the snapshots first, or keep the original.",
     "image-unreachable":
@@ -116,6 +116,14 @@ export const enErrors = {
     "content-not-allowed":
       "Storage {storage} does not allow the content “{content}”. Allow it in the storage's settings, or choose another storage.",
     "no-space": "There is not enough free space. Free some, or choose another storage.",
+    "disk-exceeds-storage":
+      "The disk would have {size}, but the whole storage {storage} has only {total}. Check the unit.",
+    "memory-exceeds-node":
+      "The VM can't start with {size} of memory, because node {node} has only {total}. Give it less.",
+    "minimum-above-memory": "The minimum must not be more than the memory of {memory} MiB.",
+    "reboot-would-fail":
+      "VM {vmid} keeps running, because it could not start again: {volume} is missing. Take it out of the drive under Hardware.",
+    "breaks-dependents": "Something that depends on this no longer works.",
     "volume-missing": "{volume} does not exist.",
     "volume-needed": "{volume} can't be removed, because a guest, a replica or a task still needs it.",
     "volume-protected": "The backup {volume} is pinned. Unpin it first.",

@@ -99,6 +99,9 @@ export const enGuest = {
     save: "OK",
     grow: "Enlarge…",
     growOf: (disk: string) => `Enlarge ${disk}`,
+    growFrom: (now: string, afterwards: string) => `Size: ${now} → ${afterwards}`,
+    growOn: (storage: string, free: string, total: string) =>
+      `Storage ${storage} has ${free} free of ${total}.`,
     growBy: "By how much (GiB)",
     growText: "Disks can only grow. Enlarge the partitions and file systems inside the VM afterwards.",
     detach: "Detach",
@@ -379,8 +382,6 @@ export const enGuest = {
     disableOf: (target: string) => `Disable replication to ${target}`,
     remove: "Remove",
     removeOf: (target: string) => `Remove replication to ${target}`,
-    endsHa: "Without a replica, HA can't start the guest on another node.",
-    endsSync: "A failover then loses the writes since the last replication.",
     weakensHa:
       "HA needs this replica. After a failure, the guest then lacks all writes from now on, or stays off.",
     removeText: "This also deletes the job's replicas on the target node. The VM does not change.",

@@ -60,6 +60,9 @@ export const enNode = {
   sleep: {
     wakes: "Wake on a schedule, to take the replicas' changes and the new backups",
     timesHint: "Such as 03:00 or sun 03:00. Choose a time after your backups have begun.",
+    card: "Network card that wakes the node (MAC address)",
+    cardHint: (node: string) =>
+      `${node} has found neither a clock nor a card that can wake it. Enable wake-on-LAN in its firmware, and name the card.`,
     test: "Test the waking first",
     testHint: "The node sleeps for two minutes. If it does not wake, you have to switch it on by hand.",
     secondVote: (other: string) => `Give ${other} a second vote`,
@@ -77,6 +80,9 @@ export const enNode = {
     remarks: {
       "guests-run": "{node} still runs {guests}. Move its guests to another node, or shut them down.",
       "sync-target": "{node} is the target of synchronous replication ({jobs}). Make it asynchronous first.",
+      "shell-open": "A shell is open on {node}. Close it first.",
+      "task-runs": "A task runs on {node}. Wait for its end, or stop it.",
+      busy: "{node} installs packages, or another node reads its backups. Try again later.",
       "nodes-lost": "The cluster needs {node} while it lacks {nodes}.",
       "no-quorum": "Without {node}, the other nodes have no quorum.",
       "no-failover":

@@ -42,7 +42,7 @@ export const enParts = {
     enrollText:
       "Newer boot loaders need Microsoft's Secure Boot certificates of 2023. Suspend BitLocker and shut the VM down first. The present EFI disk is kept as an unused disk.",
     moveText: "The disk is copied. A running VM keeps running.",
-    sameFormat: "unchanged",
+    automaticFormat: "automatic",
     goes: "Delete the old volume",
     goesText: "Otherwise it is kept as an unused disk.",
     give: "Reassign to another VM…",

@@ -24,6 +24,7 @@ export const enTrouble = {
     expired: "Your session has expired. Log in again.",
     unanswered: (what: string) => `${what}: no answer`,
     unansweredText: "It is not known whether this was done. Check the tasks before you try again.",
+    required: "Enter a value.",
     unread: {
       whole: "Enter a whole number, such as 4.",
       number: "Enter a number, such as 1.5.",

@@ -134,6 +134,7 @@ function RemoveDialog({ kind, id, onClose }: { kind: MappingKind; id: string; on
   return (
     <Dialog
       title={d.removeAsk(id)}
+      affects={{ type: "mapping", id: `${kind}/${id}` }}
       attempt={state}
       submit={t.account.remove}
       danger

@@ -213,6 +213,7 @@ function RemoveDialog({ node, iface, onClose }: { node: string; iface: string; o
   return (
     <Dialog
       title={t.network.removeOf(iface)}
+      affects={{ type: "bridge", id: iface, node }}
       attempt={state}
       submit={t.network.remove}
       onSubmit={() => void submit()}

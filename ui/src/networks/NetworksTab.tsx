@@ -147,6 +147,7 @@ function NetworkActions({ network, ...shared }: Shared & { network: Network }) {
     <ConfirmDialog
       title={n.removeAsk(name)}
       text={n.removeText}
+      affects={{ type: "network", id: name }}
       run={() => removeNetwork(name)}
       onClose={close}
     />

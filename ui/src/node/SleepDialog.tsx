@@ -16,20 +16,22 @@ const USUAL_TIME = "03:00";
 
 export function SleepDialog({ node, onClose }: { node: Node; onClose: () => void }) {
   const t = useText();
-  const { attempt, errors, ...state } = useAttempt("wake");
+  const { attempt, errors, ...state } = useAttempt("wake", "wakeonlan");
   const { follow } = useTaskFocus();
   const { data: plan, error } = useSleepPlan(node.name);
   const [wakes, setWakes] = useState(true);
   const [typed, setTyped] = useState<string>();
   const [tests, setTests] = useState<boolean>();
   const [givesVote, setGivesVote] = useState(true);
+  const [card, setCard] = useState("");
+  const needsCard = wakes && plan !== undefined && !plan.can_wake;
   const wake = typed ?? plan?.wake ?? USUAL_TIME;
   const test = tests ?? plan?.wake === undefined;
   const vote = plan?.obstacles.find(({ code }) => code === "second-vote");
   const obstacles = plan?.obstacles.filter((each) => each !== vote) ?? [];
   const submit = async () => {
     const request = { wake: wakes ? wake : "never", test: wakes && test, secondVote: vote !== undefined };
-    follow(await sleepNode(node.name, request));
+    follow(await sleepNode(node.name, { ...request, card: needsCard ? card : undefined }));
     onClose();
   };
   return (
@@ -59,6 +61,18 @@ export function SleepDialog({ node, onClose }: { node: Node; onClose: () => void
             hint={t.sleep.timesHint}
             error={errors.wake}
           />
+          {needsCard && (
+            <Field
+              id="wakeonlan"
+              label={t.sleep.card}
+              holds="mac"
+              value={card}
+              onChange={setCard}
+              hint={t.sleep.cardHint(node.name)}
+              error={errors.wakeonlan}
+              isRequired
+            />
+          )}
           <CheckField
             id="test"
             label={t.sleep.test}

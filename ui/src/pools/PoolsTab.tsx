@@ -119,6 +119,7 @@ function RemoveDialog({ pool, onClose }: { pool: Pool; onClose: () => void }) {
   return (
     <Dialog
       title={t.pools.removeAsk(pool.poolid)}
+      affects={{ type: "pool", id: pool.poolid }}
       attempt={state}
       submit={t.account.remove}
       danger

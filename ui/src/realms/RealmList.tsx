@@ -32,6 +32,7 @@ export function RealmList({ cluster }: { cluster: Cluster }) {
       <ConfirmDialog
         title={a.removeAsk(realm)}
         text={a.realms.removeText}
+        affects={{ type: "realm", id: realm }}
         run={() => removeRealm(realm)}
         onClose={close}
       />,

@@ -2,6 +2,7 @@
 
 import { useState } from "react";
 import { Button, Checkbox } from "@patternfly/react-core";
+import { readDependents } from "../api/dependents";
 import { migrate } from "../api/actions";
 import { call } from "../api/client";
 import { useDigest } from "../api/digest";
@@ -80,15 +81,11 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
   if (jobs.data === undefined) return <Loading error={jobs.error} />;
   const now = Math.max(jobs.dataUpdatedAt, jobs.errorUpdatedAt) / 1000;
   const scheduleLabels: Readonly<Partial<Record<string, string>>> = t.replication.schedules;
-  const working = jobs.data.filter((row) => !row.disable && row.remove_job === undefined);
-  const isLastForHa = ({ id }: ReplicationRow) =>
-    (guest.resource.hastate ?? "ignored") !== "ignored" && working.length === 1 && working[0]?.id === id;
-  const lossWithout = (row: ReplicationRow) =>
-    isLastForHa(row)
-      ? t.replication.endsHa
-      : row.mode === "sync" && working.length > 1
-        ? t.replication.endsSync
-        : "";
+  const disable = async (row: ReplicationRow) => {
+    const consequences = await readDependents({ type: "replication-job", id: row.id });
+    if (consequences.some(({ code }) => code === "ha-stays-off")) setJobToDisable(row);
+    else await switchJob(row.id, false);
+  };
   const actionButton = (text: string, name: string, action: () => unknown) => (
     <Button
       variant="link"
@@ -141,7 +138,7 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
                   {actionButton(
                     row.disable ? t.replication.enable : t.replication.disable,
                     row.disable ? t.replication.enableOf(row.target) : t.replication.disableOf(row.target),
-                    () => (isLastForHa(row) ? setJobToDisable(row) : switchJob(row.id, Boolean(row.disable))),
+                    () => (row.disable ? switchJob(row.id, true) : disable(row)),
                   )}
                   {actionButton(t.replication.remove, t.replication.removeOf(row.target), () =>
                     setJobToRemove(row),
@@ -182,9 +179,10 @@ export default function ReplicationTab({ guest, cluster, refusal }: Props) {
       {jobToRemove !== undefined && (
         <ConfirmDialog
           title={t.replication.removeOf(jobToRemove.target)}
-          text={`${t.replication.removeText} ${lossWithout(jobToRemove)}`}
+          text={t.replication.removeText}
+          affects={{ type: "replication-job", id: jobToRemove.id }}
           submit={t.replication.remove}
-          run={() => removeJob(jobToRemove.id).then(() => isLastForHa(jobToRemove) && acceptGaps(guest.vmid))}
+          run={() => removeJob(jobToRemove.id).then(() => acceptGaps(guest.vmid))}
           onClose={() => setJobToRemove(undefined)}
         />
       )}

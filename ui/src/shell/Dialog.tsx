@@ -2,7 +2,9 @@
 
 import type { ReactNode } from "react";
 import { Alert, Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
+import { useDependents, type Subject } from "../api/dependents";
 import { useText } from "../i18n/text";
+import { Dependents } from "./Dependents";
 import { DialogFailure, hasUnparsableField, type Attempt } from "./form";
 
 interface Props {
@@ -14,6 +16,8 @@ interface Props {
   dismiss?: string;
   ready?: boolean;
   danger?: boolean;
+  /** The object that the dialog removes or moves. The button waits until its dependents are shown. */
+  affects?: Subject | undefined;
   large?: boolean;
   /** A selector for the element that gets the focus first. */
   focus?: string;
@@ -29,8 +33,9 @@ export function Dialog({
   attempt,
   submit,
   dismiss,
-  ready = true,
+  ready: isFilled = true,
   danger,
+  affects,
   large,
   focus,
   onSubmit,
@@ -39,6 +44,8 @@ export function Dialog({
   children,
 }: Props) {
   const t = useText();
+  const dependents = useDependents(affects, !attempt.working);
+  const ready = isFilled && !(affects && dependents.isPending);
   const objections = submit === undefined ? [] : (attempt.objections ?? []);
   return (
     <Modal
@@ -58,6 +65,7 @@ export function Dialog({
           }}
         >
           {children}
+          {affects && <Dependents answer={dependents} />}
         </Form>
       </ModalBody>
       {objections.length > 0 && (

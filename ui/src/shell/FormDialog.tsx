@@ -2,6 +2,7 @@
 
 import { useState, type ReactNode } from "react";
 import { FormGroup, TextInput } from "@patternfly/react-core";
+import type { Subject } from "../api/dependents";
 import { useText } from "../i18n/text";
 import { Dialog } from "./Dialog";
 import { CheckField, SelectField, type Option } from "./fields";
@@ -48,6 +49,7 @@ interface Props {
   /** The inputs, for a caller that keeps them itself through `onEdit`, because it also changes them. */
   edits?: Values;
   large?: boolean;
+  affects?: Subject;
   /** Stands above the fields. */
   children?: ReactNode;
 }
@@ -201,11 +203,12 @@ interface ConfirmProps {
   text: string;
   /** The default is "Remove". */
   submit?: string;
+  affects?: Subject;
   run: () => Promise<unknown>;
   onClose: () => void;
 }
 
-export function ConfirmDialog({ title, text, submit, run, onClose }: ConfirmProps) {
+export function ConfirmDialog({ title, text, submit, affects, run, onClose }: ConfirmProps) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   return (
@@ -214,6 +217,7 @@ export function ConfirmDialog({ title, text, submit, run, onClose }: ConfirmProp
       attempt={state}
       submit={submit ?? t.account.remove}
       danger
+      affects={affects}
       onSubmit={() => void attempt(() => run().then(onClose))}
       onClose={onClose}
     >

@@ -103,6 +103,8 @@ interface FieldProps {
   hint?: ReactNode;
   error?: string | undefined;
   isDisabled?: boolean;
+  /** Whether an empty field keeps the form from being submitted. */
+  isRequired?: boolean;
   placeholder?: string;
   list?: string;
   autoFocus?: boolean;
@@ -124,6 +126,7 @@ export function Field({
   holds = "text",
   hint,
   error: serverError,
+  isRequired = false,
   ...rest
 }: FieldProps) {
   const t = useText();
@@ -131,7 +134,10 @@ export function Field({
   const toApiValue = (text: string) => (secret ? text : (read(text, holds) ?? text.trim()));
   const displayText = toApiValue(typedText) === value ? typedText : value;
   const unparsable = !secret && read(displayText, holds) === undefined;
-  const error = unparsable && holds in t.errors.unread ? t.errors.unread[holds as "whole"] : serverError;
+  const isMissing = isRequired && value === "";
+  const [isRefused, setRefused] = useState(false);
+  const ownError = isMissing && isRefused ? t.errors.required : serverError;
+  const error = unparsable && holds in t.errors.unread ? t.errors.unread[holds as "whole"] : ownError;
   return (
     <FormGroup label={label} fieldId={id}>
       <TextInput
@@ -141,13 +147,14 @@ export function Field({
         inputMode={INPUT_MODES[holds]}
         spellCheck={false}
         value={displayText}
-        data-unread={unparsable}
+        data-unread={unparsable || isMissing}
         validated={error === undefined ? "default" : "error"}
         aria-describedby={hint || error ? `${id}-help` : undefined}
         onChange={(_, text) => {
           setTypedText(text);
           onChange(toApiValue(text));
         }}
+        onInvalid={() => setRefused(true)}
         onBlur={() => setTypedText(value)}
         {...rest}
       />
@@ -171,6 +178,7 @@ const INPUT_MODES = {
  */
 export function hasUnparsableField(form: HTMLFormElement): boolean {
   const field = form.querySelector<HTMLInputElement>('input[data-unread="true"]');
+  field?.dispatchEvent(new Event("invalid"));
   field?.focus();
   return field !== null;
 }

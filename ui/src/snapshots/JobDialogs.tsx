@@ -104,6 +104,7 @@ export function RemoveDialog({ cluster, job, name, onClose }: Props & { job: Sna
   return (
     <Dialog
       title={shared.removeAsk(name)}
+      affects={{ type: "snapshot-job", id: job.id }}
       attempt={state}
       submit={shared.remove}
       danger

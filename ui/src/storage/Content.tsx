@@ -406,6 +406,7 @@ function DeleteDialog({ node, storage, volume, onClose }: DeleteProps) {
   return (
     <Dialog
       title={t.files.deleteAsk(fileName(volume.volid))}
+      affects={{ type: "volume", id: volume.volid, node }}
       attempt={{ failure, working }}
       submit={t.files.deleteWord}
       danger

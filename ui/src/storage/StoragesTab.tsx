@@ -10,7 +10,6 @@ import {
   type StorageEntry,
   type StorageKind,
 } from "../api/storages";
-import { previewStorage } from "../api/previews";
 import { useText } from "../i18n/text";
 import { Dialog } from "../shell/Dialog";
 import { useAttempt } from "../shell/form";
@@ -180,14 +179,14 @@ function RemoveDialog({ storage, keepsPassword, onClose }: RemoveProps) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
   const submit = () =>
-    attempt(async (ask) => {
-      ask(await previewStorage(storage, { remove: 1 }));
+    attempt(async () => {
       await removeStorage(storage);
       onClose();
     });
   return (
     <Dialog
       title={t.storageEntries.removeAsk(storage)}
+      affects={{ type: "storage", id: storage }}
       attempt={state}
       submit={t.storageEntries.remove}
       danger

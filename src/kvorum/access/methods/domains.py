@@ -29,6 +29,7 @@ from kvorum.access.realm_secrets import drop_secret, put_secret, secret_of
 from kvorum.access.realms import Realms
 from kvorum.access.sessions import end_sessions
 from kvorum.core import task_lines
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.stored_secrets import require_again
@@ -260,6 +261,7 @@ async def update_realm(ctx: Context, p: ChangedRealm) -> None:
     permission=_ALLOCATE,
     protected=True,
     commands=(Command("pveum realm delete", "realm"),),
+    affects=Affects(SubjectType.REALM, "{realm}"),
 )
 async def delete_realm(ctx: Context, p: RealmPath) -> None:
     """Delete a realm, its stored secret and the permissions on it. Its users remain, but are disabled."""

@@ -10,6 +10,7 @@ from kvorum.access import edits, objects
 from kvorum.access.changes import Draft, change, read_users
 from kvorum.access.files.names import GroupName
 from kvorum.access.methods.users import Text
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.interface import Command, Context, LoggedIn, NoParameters, Parameters, Privilege, method
 from kvorum.interface.result_schema import Marked
 
@@ -98,6 +99,7 @@ async def update_group(ctx: Context, p: GroupSettings) -> None:
     permission=_ALLOCATE,
     protected=True,
     commands=(Command("pveum group delete", "groupid", aliases=("pveum groupdel",)),),
+    affects=Affects(SubjectType.GROUP, "{groupid}"),
 )
 async def delete_group(ctx: Context, p: GroupPath) -> None:
     """Delete a group, its permissions and those on it. Its members are not deleted."""

@@ -15,6 +15,7 @@ from kvorum.access.files import names
 from kvorum.access.files.names import PoolName
 from kvorum.access.methods.users import Text
 from kvorum.core import ids
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.interface import Boolean, Command, Context, Parameters, Privilege, method
@@ -88,13 +89,20 @@ async def update_pool_in_path(ctx: Context, p: ChangedPool) -> None:
     permission=_ALLOCATE,
     protected=True,
     commands=(Command("pveum pool delete", "poolid"),),
+    affects=Affects(SubjectType.POOL, "{poolid}"),
 )
 async def delete_pool(ctx: Context, p: PoolPath) -> None:
     """Delete a pool and the permissions on it. It must contain no guests, storages or pools."""
     await _delete(ctx, p)
 
 
-@method("DELETE", "/pools/{poolid}", permission=_ALLOCATE, protected=True)
+@method(
+    "DELETE",
+    "/pools/{poolid}",
+    permission=_ALLOCATE,
+    protected=True,
+    affects=Affects(SubjectType.POOL, "{poolid}"),
+)
 async def delete_pool_in_path(ctx: Context, p: PoolPath) -> None:
     """Delete an empty top-level pool and the permissions on it. For a nested pool, use DELETE /pools."""
     await _delete(ctx, p)

@@ -12,6 +12,7 @@ from kvorum.access.files import names
 from kvorum.access.files.names import RoleName
 from kvorum.access.rights.privileges import PRIVILEGES
 from kvorum.access.rights.roles import BUILT_IN, all_roles
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import (
     Boolean,
@@ -119,6 +120,7 @@ async def update_role(ctx: Context, p: ChangedRole) -> None:
     permission=_MODIFY,
     protected=True,
     commands=(Command("pveum role delete", "roleid", aliases=("pveum roledel",)),),
+    affects=Affects(SubjectType.ROLE, "{roleid}"),
 )
 async def delete_role(ctx: Context, p: RolePath) -> None:
     """Delete a role and all ACL entries that grant it. Built-in roles can't be deleted."""

@@ -15,6 +15,7 @@ from kvorum.access.files.names import TokenName
 from kvorum.access.files.secrets_cfg import hashed
 from kvorum.access.files.user_cfg import Token
 from kvorum.access.methods.users import Text, TokenRow, UserPath, require_root_for_root, token_row
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
 from kvorum.interface import AnyOf, Boolean, Command, Context, OwnUser, UserPrivilege, method
@@ -161,6 +162,7 @@ async def update_token(ctx: Context, p: ChangedToken) -> TokenInfo:
     permission=_PERMISSION,
     protected=True,
     commands=(Command("pveum user token remove", "userid", "tokenid", aliases=("pveum user token delete",)),),
+    affects=Affects(SubjectType.TOKEN, "{userid}!{tokenid}"),
 )
 async def delete_token(ctx: Context, p: TokenPath) -> None:
     """Delete an API token and the permissions that were granted to it."""

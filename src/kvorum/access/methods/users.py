@@ -24,6 +24,7 @@ from kvorum.access.files.user_cfg import Token, User
 from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.realms import new_hash
 from kvorum.access.sessions import end_sessions
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.interface import (
     ROOT,
@@ -284,6 +285,7 @@ async def update_user(ctx: Context, p: ChangedUser) -> None:
     permission=AllOf((RealmPrivilege("Realm.AllocateUser"), UserPrivilege("User.Modify"))),
     protected=True,
     commands=(Command("pveum user delete", "userid", aliases=("pveum userdel",)),),
+    affects=Affects(SubjectType.USER, "{userid}"),
 )
 async def delete_user(ctx: Context, p: UserPath) -> None:
     """Delete a user with its password, API tokens, second factors and permissions.

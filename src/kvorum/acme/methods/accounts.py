@@ -17,6 +17,7 @@ from kvorum.acme.authority import connected, new_key
 from kvorum.acme.methods.models import Name
 from kvorum.core import task_lines
 from kvorum.core.connection_errors import excerpt
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.interface import (
     Boolean,
@@ -268,6 +269,7 @@ async def update(ctx: Context, p: Update) -> Work:
     protected=True,
     task=True,
     commands=(Command("pvenode acme account deactivate", "name"),),
+    affects=Affects(SubjectType.ACME_ACCOUNT, "{name}"),
 )
 async def deactivate(ctx: Context, p: Deactivation) -> Work:
     """Deactivate an ACME account at its CA for good, and remove it. Its certificates stay valid."""

@@ -12,6 +12,7 @@ from pydantic import Field
 from kvorum.acme import plugins, providers, request
 from kvorum.acme.methods.models import Name
 from kvorum.acme.plugins import DNS, FILE, KEYS
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.sections import Section, SectionFile
 from kvorum.core.stored_secrets import require_again
@@ -205,6 +206,7 @@ async def change_plugin(ctx: Context, p: Change) -> None:
     permission=_MODIFY,
     protected=True,
     commands=(Command("pvenode acme plugin remove", "id"),),
+    affects=Affects(SubjectType.ACME_PLUGIN, "{id}"),
 )
 async def remove_plugin(ctx: Context, p: Named) -> None:
     """Remove an ACME plugin and its provider's settings."""

@@ -17,6 +17,7 @@ from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, forma
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
 from kvorum.backup.vzdump.options import Second
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_types import GuestType
@@ -254,7 +255,13 @@ def _updated(
     return file.replaced(job, changed)
 
 
-@method("DELETE", "/cluster/backup/{id}", permission=MODIFY, protected=True)
+@method(
+    "DELETE",
+    "/cluster/backup/{id}",
+    permission=MODIFY,
+    protected=True,
+    affects=Affects(SubjectType.BACKUP_JOB, "{id}"),
+)
 async def delete(ctx: Context, p: JobId) -> None:
     """Remove a backup job. The backups that it has made stay until you delete them."""
     await _change_with_title(ctx, lambda file: file.without(job_named(ctx, p.id)), p.id, None)

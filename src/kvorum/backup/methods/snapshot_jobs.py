@@ -14,6 +14,7 @@ from kvorum.access import read_users
 from kvorum.backup.jobs import coverage
 from kvorum.backup.methods.options import CHOOSE_GUESTS, Vmids, format_value
 from kvorum.backup.snapshot_jobs import JOB_TYPE, RULES_KEY, retention, snapshot_jobs
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.sections import Section, SectionFile
@@ -188,7 +189,8 @@ async def change_job(ctx: Context, p: JobChange) -> None:
 
 
 @method("DELETE", f"{_JOBS}/{{id}}", permission=_MODIFY, protected=True,
-        commands=(Command("pvecm snapshot-job remove", "id"),))  # fmt: skip
+        commands=(Command("pvecm snapshot-job remove", "id"),),
+        affects=Affects(SubjectType.SNAPSHOT_JOB, "{id}"))  # fmt: skip
 async def remove_job(ctx: Context, p: JobId) -> None:
     """Remove a snapshot job. Its snapshots stay, until 'pvecm snapshot-job clear' deletes them."""
     await change_jobs(ctx.store, lambda file: file.without(_job(ctx, p.id)), who=ctx.identity.name)

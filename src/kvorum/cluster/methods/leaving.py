@@ -19,6 +19,7 @@ from kvorum.cluster.methods.models import configured
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.cluster.votes.expected_votes import expect_votes
 from kvorum.cluster.votes.quorum_wait import wait_quorate
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.core.guest_types import GuestType, named
 from kvorum.core.task_lines import result
@@ -79,6 +80,7 @@ class Losses(TypedDict):
     permission=RootOnly(),
     protected=True,
     commands=(Command("pvecm delnode", "node"),),
+    affects=Affects(SubjectType.NODE, "{node}"),
 )
 async def delnode(ctx: Context, p: Removal) -> Losses | None:
     """Remove an offline node from the cluster, and delete the node's folder in /etc/pve. If the node is

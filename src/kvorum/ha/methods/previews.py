@@ -8,6 +8,7 @@ from typing import TypedDict
 
 from pydantic import Field
 
+from kvorum.core.dependents import Subject, SubjectType
 from kvorum.core.error_codes import Cause, causes_of
 from kvorum.core.errors import ParameterError
 from kvorum.guests.config import GuestConfig
@@ -23,7 +24,6 @@ from kvorum.ha.settings import changes
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.interface import Boolean, Context, Parameters, Privilege, StorageName, TextList, Vmid, method
 from kvorum.operations.rights import Request, check_rights
-from kvorum.storage import named_by
 from kvorum.storage.config import StorageConfig
 
 _PATH = "/kvorum/cluster/ha/preview"
@@ -95,8 +95,9 @@ async def preview_storage(ctx: Context, p: StorageChange) -> Preview:
     # A disabled storage stands for a removed one, because the forecast judges no unknown storage.
     change = {"nodes": ",".join(p.nodes)} if p.nodes and not p.remove else {"disable": "1"}
     after = StorageConfig.parse(file.text if file else "").update(p.storage, change)
-    named = named_by.removal_warnings(ctx, p.storage) if p.remove else []
-    named += await named_by.replica_warnings(ctx, p.storage) if p.remove else []
+    named: list[str] = []
+    for forecast in ctx.services.forecasts if p.remove else ():
+        named += await forecast(ctx, Subject(SubjectType.STORAGE, p.storage))
     return _preview([*named, *warnings_for(ctx, _gaps(ctx, {"storage.cfg": after.render()}))])
 
 

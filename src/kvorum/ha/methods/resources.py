@@ -9,6 +9,7 @@ from typing import Annotated, Literal, TypedDict
 
 from pydantic import Field
 
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import Cause, ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.reconciler import until
@@ -196,7 +197,8 @@ async def update(ctx: Context, p: Change) -> None:
 
 
 @method(
-    "DELETE", _PATH, permission=CHANGE, protected=True, commands=(Command("ha-manager remove", "sid"),)
+    "DELETE", _PATH, permission=CHANGE, protected=True, commands=(Command("ha-manager remove", "sid"),),
+    affects=Affects(SubjectType.HA_RESOURCE, "{sid}"),
 )  # fmt: skip
 async def delete(ctx: Context, p: Remove) -> None:
     """Take a guest out of HA. The guest itself is neither stopped nor deleted."""

@@ -17,6 +17,7 @@ from pydantic import AfterValidator, Field
 from kvorum.access import objects, read_users, rights_on
 from kvorum.cluster.fencing import Fencing
 from kvorum.core import durable
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.host_files import HostFiles
 from kvorum.core.stored_secrets import MASK
@@ -450,7 +451,14 @@ async def update(ctx: Context, p: ChangedInterface) -> None:
         await _stage(ctx, old, new, included, p)
 
 
-@method("DELETE", "/nodes/{node}/network/{iface}", permission=MODIFY, where=Where.NODE, protected=True)
+@method(
+    "DELETE",
+    "/nodes/{node}/network/{iface}",
+    permission=MODIFY,
+    where=Where.NODE,
+    protected=True,
+    affects=Affects(SubjectType.BRIDGE, "{iface}"),
+)
 async def delete(ctx: Context, p: InterfacePath) -> None:
     """Remove a network interface's configuration. The change is pending until you apply it.
 

@@ -220,12 +220,12 @@ class Clones:
         if is_container:
             format = new_format(target, format if target.id == source.id else None)
             return _DriveCopy(key, disk, source, target, format, snapshot)
-        wanted = options.format or (format if format in target.capabilities.formats else "")
-        wanted = "raw" if key == "tpmstate0" else wanted
-        if wanted and wanted not in target.capabilities.formats:
+        default = target.capabilities.format_of_copy(format, source.capabilities, small=key in STATE_DISKS)
+        wanted = "raw" if key == "tpmstate0" else options.format or default
+        if wanted not in target.capabilities.formats:
             allowed = ", ".join(target.capabilities.formats)
             raise GuestError(f"storage '{target.id}' does not support format '{wanted}'; allowed: {allowed}")
-        return _DriveCopy(key, disk, source, target, wanted or target.capabilities.formats[0], snapshot)
+        return _DriveCopy(key, disk, source, target, wanted, snapshot)
 
     def _check_node(self, options: CloneOptions, config: GuestConfig, copies: list[_DriveCopy]) -> None:
         """For a clone on another node, check that the clone's storages are shared and available there."""

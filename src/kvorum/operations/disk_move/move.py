@@ -20,7 +20,6 @@ from functools import partial
 from pathlib import Path
 
 from kvorum.container.start_checks import check_is_disk
-from kvorum.container.volumes.model import new_format
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
@@ -40,6 +39,7 @@ from kvorum.operations.disk_move.options import (
     DiskMoveOptions,
     check,
     disk_of,
+    format_after,
     moved,
     snapshots_with,
     volume_of,
@@ -83,12 +83,12 @@ class Mover:
             f"can't move {options.key}",
             lambda each: not each.section and each.key == options.key and not is_lun(each.volume),
         )
-        old = self._storages.of(volume := volume_of(config, options.key))
+        volume = volume_of(config, options.key)
         if config.type is GuestType.CONTAINER:
             check_is_disk(options.vmid, options.key, volume)
         if self.is_in_place(config, options):
             return config
-        check(config, options, self._format(options, old.format(volume)))
+        check(config, options, format_after(self._storages, config, options))
         if not isinstance(config, VmConfig):
             if options.key in config.disks and self._manager.running(options.vmid) is not None:
                 raise GuestError(
@@ -114,7 +114,7 @@ class Mover:
         """
         volume = volume_of(config, options.key)
         format = self._storages.of(volume).format(volume)
-        return volume.storage == options.storage and self._format(options, format) == format
+        return volume.storage == options.storage and format_after(self._storages, config, options) == format
 
     async def move(self, options: DiskMoveOptions, log: TaskLog) -> None:
         """Copy one disk to a new volume, and put that volume into the guest's configuration.
@@ -135,7 +135,7 @@ class Mover:
                 to_remove, options = [], replace(options, delete=False)
             guest = None if key.startswith("unused") else self._manager.qemu(vmid)
             size = await (block_nodes.size(guest.monitor, key) if guest else source.size(old))
-            size, format = guest_visible_bytes(key, size), self._format(options, source.format(old))
+            size, format = guest_visible_bytes(key, size), format_after(self._storages, config, options)
             need = await self._storages.volumes.need_of_copy(old, size, target, format)
             need = replace(need, replaces=bool(to_remove) and old.storage == target.id)
             permit = rules.named(map(Thing.of_volume, to_remove))
@@ -177,23 +177,6 @@ class Mover:
         except StorageError as error:  # QEMU may still be able to save a running guest's disk
             log.line(f"the snapshots of '{old}' can't be listed: {error}")
         return False
-
-    def _format(self, options: DiskMoveOptions, current: str) -> str:
-        """Returns the new volume's format.
-
-        Unless the user requests a format, the disk keeps its current one. If the target storage does not
-        support the current format, the disk gets the storage's default format. A TPM's state becomes raw.
-        """
-        formats = self._storages.get(options.storage).capabilities.formats
-        if not formats:
-            raise GuestError(
-                f"storage '{options.storage}' can't store {self._manager.type_of(options.vmid).noun} disks; "
-                "choose another storage"
-            ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=options.storage, content="images")
-        if self._manager.type_of(options.vmid) is GuestType.CONTAINER:
-            return new_format(self._storages.get(options.storage), options.format)
-        current = "raw" if options.key == "tpmstate0" else current
-        return options.format or (current if current in formats else formats[0])
 
     async def _copy(self, old: VolumeId, new: VolumeId, options: DiskMoveOptions, log: TaskLog) -> None:
         """Copy a volume with qemu-img. No QEMU may be using ``old``, and ``new`` must contain only zeroes."""

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
+from kvorum.container.volumes.model import new_format
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.config import Disk, GuestConfig
+from kvorum.guests.config.devices import STATE_DISKS
 from kvorum.guests.config.drives import is_foreign, parse_drives
 from kvorum.guests.config.model import C
 from kvorum.guests.config.references import replaced
+from kvorum.storage import Storages
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +61,22 @@ def snapshots_with(config: GuestConfig, volume: VolumeId) -> list[str]:
         if name != "PENDING" and any(disk.file == str(volume) for disk in parse_drives(settings).values()):
             names.append(name)
     return names
+
+
+def format_after(storages: Storages, config: GuestConfig, options: DiskMoveOptions) -> str:
+    """Returns the new volume's format. By default, the disk keeps its snapshots, and else its format."""
+    volume = volume_of(config, options.key)
+    source, target = storages.of(volume), storages.get(options.storage)
+    if not target.capabilities.formats:
+        raise GuestError(
+            f"storage '{options.storage}' can't store {config.type.noun} disks; choose another storage"
+        ).because(ErrorCode.CONTENT_NOT_ALLOWED, storage=options.storage, content="images")
+    if config.type is GuestType.CONTAINER:
+        return new_format(target, options.format)
+    if options.format or options.key == "tpmstate0":
+        return options.format or "raw"
+    is_small = options.key in STATE_DISKS
+    return target.capabilities.format_of_copy(source.format(volume), source.capabilities, small=is_small)
 
 
 def check(config: GuestConfig, options: DiskMoveOptions, format: str) -> None:

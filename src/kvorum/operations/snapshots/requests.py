@@ -34,6 +34,8 @@ def take(ctx: Context, vmid: int, name: str, description: str, *, with_memory: b
     """Returns the task that takes a snapshot. Raises ``KvorumError``."""
     snapshots, who = ctx.service(Snapshots), ctx.identity.name
     config = snapshots.check_taking(vmid, name)
+    if with_memory and (manager := ctx.service(GuestManager)).vm(vmid) is not None:
+        snapshots.check_memory(manager.registry.vm_config(vmid))
     if undo.is_full(ctx, config):
         count, lines = len(tree.names_of(config)), len(config.document.lines)
         raise GuestError(

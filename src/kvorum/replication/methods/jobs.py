@@ -9,6 +9,7 @@ from typing import Literal
 import msgspec
 from pydantic import Field
 
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
 from kvorum.core.guest_types import GuestType
@@ -236,6 +237,7 @@ async def update(ctx: Context, p: UpdateParameters) -> None:
     permission=LoggedIn(),
     protected=True,
     commands=(Command("pvesr delete", "id"),),
+    affects=Affects(SubjectType.REPLICATION_JOB, "{id}"),
 )
 async def delete(ctx: Context, p: DeleteParameters) -> None:
     """Remove a replication job and its replica.

@@ -10,6 +10,7 @@ from typing import Annotated, NotRequired, TypedDict
 from pydantic import AfterValidator, Field
 
 from kvorum.access import objects
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import KvorumError
 from kvorum.guests.registry import containers
 from kvorum.interface import (
@@ -183,6 +184,7 @@ async def change_network(ctx: Context, p: Settings) -> None:
     permission=ALLOCATE,
     protected=True,
     commands=(Command("pvecm network remove", "name"),),
+    affects=Affects(SubjectType.NETWORK, "{name}"),
 )
 async def remove_network(ctx: Context, p: Named) -> None:
     """Remove a private network that no guest uses."""

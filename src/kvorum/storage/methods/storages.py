@@ -10,6 +10,7 @@ from pydantic import ConfigDict, Field
 
 from kvorum.access import objects
 from kvorum.core import ids
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.core.stored_secrets import require_again
@@ -419,6 +420,7 @@ async def update(ctx: Context, p: UpdateParameters) -> Stored:
     permission=_ALLOCATE,
     protected=True,
     commands=(Command("pvesm remove", "storage"),),
+    affects=Affects(SubjectType.STORAGE, "{storage}"),
 )
 async def delete(ctx: Context, p: StoragePath) -> None:
     """Remove a storage, its logins and the permissions on it. Its data, and what decrypts that, stay."""
@@ -444,8 +446,6 @@ async def delete(ctx: Context, p: StoragePath) -> None:
             "again uses it"
         )
     removal.warn(ctx)
-    ctx.warnings.extend(named_by.removal_warnings(ctx, p.storage))
-    ctx.warnings.extend(await named_by.replica_warnings(ctx, p.storage))
 
 
 @method(

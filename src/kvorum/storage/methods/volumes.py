@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import re
-from typing import Annotated
+from collections.abc import Awaitable, Callable
+from typing import Annotated, TypeVar
 
 import msgspec
 from pydantic import Field
 
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
@@ -53,6 +56,8 @@ from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.backups import Backups, reclaim
 from kvorum.storage.storages import Storages
 
+T = TypeVar("T")
+_CHECK_S = 10.0
 _CONTENT = "/nodes/{node}/storage/{storage}/content"
 _VOLUME = f"{_CONTENT}/{{volume}}"
 _SIZE = re.compile(r"(\d+)([MG]?)")
@@ -316,6 +321,7 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
     protected=True,
     task=True,
     commands=(Command("pvesm free", "volume"),),
+    affects=Affects(SubjectType.VOLUME, "{volume}"),
 )
 async def free(ctx: Context, p: FreeParameters) -> Work:
     """Remove a volume and its snapshots from a storage.
@@ -332,12 +338,12 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
     kind.location(volume)
     permit = rules.named([Thing.of_volume(volume)])
 
-    async def run(log: TaskLog) -> None:
+    async def unless_needed(step: Callable[[], Awaitable[T]]) -> T:
         if kind.entry.shared and names.content(volume) == "images" and not p.force:
             # Guests of any node may claim a shared disk, so this node's copy of the store must be up to date.
             await ctx.store.transact((), who=ctx.identity.name)
         try:
-            existed = await storages.volumes.remove(volume, permit, insist=p.force)
+            return await step()
         except VolumeNeeded as error:
             if all(claim.strength is Strength.KEEPS for claim in error.claims):
                 await storages.volumes.check_unneeded(volume, insist=True)  # a linked clone would refuse it
@@ -345,6 +351,13 @@ async def free(ctx: Context, p: FreeParameters) -> Work:
                     error.cause
                 ) from error
             raise
+
+    with contextlib.suppress(TimeoutError):  # the task waits longer for a slow storage
+        async with asyncio.timeout(_CHECK_S):
+            await unless_needed(lambda: storages.volumes.check_unneeded(volume, insist=p.force))
+
+    async def run(log: TaskLog) -> None:
+        existed = await unless_needed(lambda: storages.volumes.remove(volume, permit, insist=p.force))
         log.line(result(f"Removed volume '{volume}'" if existed else f"Volume '{volume}' does not exist"))
         await reclaim(kind, log.line)
 

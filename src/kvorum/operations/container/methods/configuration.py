@@ -12,6 +12,7 @@ from pydantic import Field
 from kvorum.container import inside, obstacles
 from kvorum.container.from_template import FromTemplate, find_template, may_imply
 from kvorum.container.volumes import ContainerVolumes
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.recovery import DaemonLog
@@ -247,7 +248,8 @@ async def update(ctx: Context, p: ConfigParameters) -> None:
 
 
 @method("DELETE", _BASE, permission=_ALLOCATE, where=Where.NODE, protected=True, task=True,
-        commands=(Command("pct destroy", "vmid"),))  # fmt: skip
+        commands=(Command("pct destroy", "vmid"),),
+        affects=Affects(SubjectType.GUEST, "{vmid}"))  # fmt: skip
 async def destroy(ctx: Context, p: DestroyParameters) -> Work:
     """Remove a container: its configuration and all volumes that it owns. Bind mounts keep their files."""
     ctx.service(GuestManager).registry.container_config(p.vmid)

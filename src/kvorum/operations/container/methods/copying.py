@@ -7,6 +7,7 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import ParameterError
 from kvorum.guests.container_config import ROOT, Mount
 from kvorum.guests.container_config.options import SCHEMA
@@ -125,7 +126,8 @@ async def feature(ctx: Context, p: FeatureParameters) -> requests.Feature:
 @method("POST", f"{_BASE}/move_volume", permission=Privilege("/vms/{vmid}", "VM.Config.Disk"),
         where=Where.NODE, protected=True, task=True,
         commands=(Command("pct move-volume", "vmid", "volume", "storage",
-                          aliases=("pct move_volume",)),))  # fmt: skip
+                          aliases=("pct move_volume",)),),
+        affects=Affects(SubjectType.DISK, "{vmid}/{volume}"))  # fmt: skip
 async def move_volume(ctx: Context, p: MoveParameters) -> Work:
     """Move a stopped container's volume to another storage, or give it to another container."""
     registry, who = Registry(ctx.store), ctx.identity.name

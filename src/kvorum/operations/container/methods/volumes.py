@@ -13,6 +13,7 @@ from kvorum.core.task_lines import result
 from kvorum.guests.gate import Kind
 from kvorum.interface import Boolean, Command, Context, Privilege, RootOnly, TaskLog, Where, Work, method
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations import sizes
 from kvorum.operations.container.upkeep import Upkeep, Usage
 from kvorum.operations.parameters import ContainerPath, NewSize
 from kvorum.operations.rights import Request, check_rights
@@ -25,6 +26,7 @@ _KEY = r"^(rootfs|mp\d+)$"
 class ResizeParameters(ContainerPath):
     disk: str = Field(pattern=_KEY, description="The volume to grow, such as rootfs or mp0.")
     size: NewSize
+    must_fit: sizes.MustFit = False
     digest: str | None = Field(
         None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
     )
@@ -59,7 +61,8 @@ async def resize(ctx: Context, p: ResizeParameters) -> Work:
     """Grow a container's volume and its file system, also while it runs. Shrinking is not supported."""
     upkeep, config = _upkeep(ctx, p), ctx.service(GuestManager).registry.container_config(p.vmid)
     check_rights(ctx, Request(Kind.RESIZE, p.vmid, config, drive=p.disk))
-    await upkeep.check_growth(p.disk, p.size, p.digest)
+    old_bytes, new_bytes = await upkeep.check_growth(p.disk, p.size, p.digest)
+    await sizes.check_growth(ctx, config.disks[p.disk], old_bytes, new_bytes, must_fit=p.must_fit)
 
     async def run(log: TaskLog) -> None:
         await upkeep.grow(p.disk, p.size, p.digest, log.line)

@@ -7,6 +7,8 @@ from collections.abc import Collection, Iterator, Mapping, Sequence
 from pydantic import Field
 
 from kvorum.access import put_in_pool, read_users, rights_on
+from kvorum.core.dependents import Affects, SubjectType
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.stored_secrets import MASK
@@ -33,6 +35,7 @@ from kvorum.interface import (
 )
 from kvorum.lifecycle import power
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations import sizes
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.destroy import destroy_work
 from kvorum.operations.parameters import SkipLock, VmPath, emptied, settings_of, words
@@ -202,7 +205,8 @@ async def update_task(ctx: Context, p: ConfigParameters) -> Work:
 
 
 @method("DELETE", BASE, permission=Privilege("/vms/{vmid}", "VM.Allocate"), where=Where.NODE, protected=True,
-        task=True, commands=(Command("qm destroy", "vmid"),))  # fmt: skip
+        task=True, commands=(Command("qm destroy", "vmid"),),
+        affects=Affects(SubjectType.GUEST, "{vmid}"))  # fmt: skip
 async def destroy(ctx: Context, p: DestroyParameters) -> Work:
     """Remove a stopped VM: its configuration and all volumes that it owns."""
     operation = Operation(Kind.DESTROY, p.vmid, Origin.USER, purge=p.purge, skiplock=p.skiplock)
@@ -289,10 +293,25 @@ def _options(ctx: Context, p: ConfigBase) -> ConfigChange:
         if "machine" not in revert:  # the pin is no change of the caller's, so it needs no right
             delete -= pinned.keys() - settings.keys()
             settings |= pinned
+    if {"memory", "balloon"} & settings.keys():
+        _check_memory(ctx, reverted(config, revert).applied(), settings, must_fit=p.must_fit)
     rates = import_rates_kib_s(ctx, settings, None)
     return ConfigChange(
         settings, delete, revert, p.force, rates, given_passwords(given, settings), p.reverts_failed
     )
+
+
+def _check_memory(ctx: Context, config: VmConfig, changes: Mapping[str, str], *, must_fit: bool) -> None:
+    """Check a change of a VM's memory or of its minimum. Values that a client only sends back pass."""
+    after = config.edit({key: changes[key] for key in ("memory", "balloon") if key in changes})
+    memory, minimum = after.memory_mib, after.number("balloon", 0)
+    if minimum > memory and (must_fit or minimum != config.number("balloon", 0)):
+        raise ParameterError(
+            {"balloon": f"the minimum of {minimum} MiB is more than the VM's memory of {memory} MiB"},
+            causes={"balloon": ErrorCode.MINIMUM_ABOVE_MEMORY.cause(memory=memory)},
+        )
+    if memory != config.memory_mib:
+        sizes.check_memory(ctx, memory, must_fit=must_fit)
 
 
 def hardware_for(

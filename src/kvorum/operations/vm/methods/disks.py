@@ -6,6 +6,7 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import ParameterError
 from kvorum.core.task_lines import result
 from kvorum.guests.config import Disk
@@ -29,6 +30,7 @@ from kvorum.interface import (
     method,
 )
 from kvorum.lifecycle.manager import GuestManager
+from kvorum.operations import sizes
 from kvorum.operations.disk_move import requests
 from kvorum.operations.disk_move.options import DiskMoveOptions
 from kvorum.operations.disk_move.reassign import Reassignment
@@ -55,6 +57,7 @@ class ResizeParameters(VmPath):
         description="The disk to grow, such as scsi0.",
     )
     size: NewSize
+    must_fit: sizes.MustFit = False
     digest: str | None = Field(
         None, description="Refuse the change if the configuration no longer has this SHA-1 digest."
     )
@@ -140,7 +143,8 @@ class MoveParameters(VmPath):
         permission=Privilege("/vms/{vmid}", "VM.Config.Disk"),
         commands=(
             Command("qm disk move", "vmid", "disk", "storage", aliases=("qm move-disk", "qm move_disk")),
-        ))  # fmt: skip
+        ),
+        affects=Affects(SubjectType.DISK, "{vmid}/{disk}"))  # fmt: skip
 async def move(ctx: Context, p: MoveParameters) -> Work:
     """Move a VM's disk to another storage or format, or give it to another VM."""
     for name, key in (("disk", p.disk), ("target-disk", p.target_disk or p.disk)):
@@ -219,7 +223,10 @@ async def resize(ctx: Context, p: ResizeParameters) -> Work:
     changes, who = changes_of(ctx), ctx.identity.name
     config = ctx.service(GuestManager).registry.vm_config(p.vmid)
     check_rights(ctx, Request(Kind.RESIZE, p.vmid, config, drive=p.disk))
-    await changes.check_growth(p.vmid, p.disk, p.size, digest=p.digest or "", skiplock=p.skiplock)
+    _, growth = await changes.check_growth(p.vmid, p.disk, p.size, digest=p.digest or "", skiplock=p.skiplock)
+    await sizes.check_growth(
+        ctx, config.disks[p.disk], growth.old_bytes, growth.new_bytes, must_fit=p.must_fit
+    )
 
     async def run(log: TaskLog) -> None:
         await changes.grow(

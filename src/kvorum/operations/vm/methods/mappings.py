@@ -11,16 +11,16 @@ from typing import Annotated, Any, Literal, NotRequired, TypedDict
 from pydantic import AfterValidator, BeforeValidator, Field
 
 from kvorum.access import objects
+from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.sections import Section, SectionFile
 from kvorum.guests.obstacles import Mapped
-from kvorum.guests.vm_config import VmConfig
 from kvorum.guests.vm_config.hardware import MAPPING_NAME, mapping_name
 from kvorum.interface import Boolean, Context, LoggedIn, NodeName, Parameters, Privilege, TextList, method
 from kvorum.interface.result_schema import Marked
+from kvorum.operations.mapping_users import guests_using
 from kvorum.placement import offers
-from kvorum.store import Edit, Store, edit_files
-from kvorum.vm.machine.devices import device_for
+from kvorum.store import Edit, edit_files
 from kvorum.vm.passthrough import mappings, removed
 from kvorum.vm.passthrough.host_devices import HostDevices
 from kvorum.vm.passthrough.mappings import Entry, Kind, ResourceMapping
@@ -185,7 +185,11 @@ async def _create(kind: Kind, ctx: Context, p: Create) -> None:
     def change(file: SectionFile, edit: Edit) -> SectionFile:
         if p.id in mappings.sections(file):
             raise Conflict(f"{kind.noun} '{p.id}' already exists; choose another name")
-        if removed.take(edit, kind.id(p.id)) and not p.force and (vmids := _guests(ctx.store, kind, p.id)):
+        if (
+            removed.take(edit, kind.id(p.id))
+            and not p.force
+            and (vmids := guests_using(ctx.store, kind, p.id))
+        ):
             raise Conflict(
                 f"the removed {kind.noun} '{p.id}' is still named by {objects.named_guests(ctx, vmids)}; "
                 "remove it from these VMs or choose another name, or set 'force' to give them the new mapping"
@@ -194,7 +198,9 @@ async def _create(kind: Kind, ctx: Context, p: Create) -> None:
 
     await _edit(kind, ctx, change)
     objects.warn_of_existing(ctx, f"/mapping/{kind.id(p.id)}")
-    _warn_of_guests(kind, ctx, p.id, "they get the new mapping")
+    if vmids := guests_using(ctx.store, kind, p.id):
+        guests = objects.named_guests(ctx, vmids)
+        ctx.warnings.append(f"{kind.noun} '{p.id}' is named by {guests}; they get the new mapping")
 
 
 async def _change(kind: Kind, ctx: Context, p: Change) -> None:
@@ -218,33 +224,12 @@ async def _delete(kind: Kind, ctx: Context, p: Named) -> None:
 
     def change(file: SectionFile, edit: Edit) -> SectionFile:
         removal.apply(edit)
-        if _guests(ctx.store, kind, p.id):
+        if guests_using(ctx.store, kind, p.id):
             removed.note(edit, kind.id(p.id))
         return file.without(_find(kind, mappings.sections(file), p.id))
 
     await _edit(kind, ctx, change)
     removal.warn(ctx)
-    _warn_of_guests(kind, ctx, p.id, "they can't use it any more, so remove it from them")
-
-
-def _guests(store: Store, kind: Kind, name: str) -> list[int]:
-    """Returns the guests of all nodes whose present or pending settings name a mapping.
-
-    Snapshots don't count, because a rollback that brings a mapping back needs the right to use it.
-    """
-    found = set()
-    for vmid, path in store.guests().items():
-        if (file := store.read(path)) is not None and name in file.text:
-            config = VmConfig.parse(int(vmid), file.text)
-            for key, value in (*config.settings.items(), *config.pending.changes.items()):
-                if (device := device_for(key, value)) and device.needs().mapping == kind.id(name):
-                    found.add(config.vmid)
-    return sorted(found)
-
-
-def _warn_of_guests(kind: Kind, ctx: Context, name: str, effect: str) -> None:
-    if vmids := _guests(ctx.store, kind, name):
-        ctx.warnings.append(f"{kind.noun} '{name}' is named by {objects.named_guests(ctx, vmids)}; {effect}")
 
 
 def _find(kind: Kind, sections: Mapping[str, Section], name: str) -> Section:
@@ -309,7 +294,8 @@ def _declare(kind: Kind) -> None:
         handler = _for_kind(kind, function)
         handler.__doc__ = summary
         handler.__annotations__ |= {"p": parameters, "return": result}
-        method(verb, where, permission=permission, protected=True)(handler)
+        affects = Affects(SubjectType.MAPPING, kind.id("{id}")) if verb == "DELETE" else None
+        method(verb, where, permission=permission, protected=True, affects=affects)(handler)
 
 
 def _for_kind(

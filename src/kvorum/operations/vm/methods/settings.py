@@ -18,6 +18,7 @@ from kvorum.operations.parameters import (
     with_settings,
 )
 from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, UNIQUE
+from kvorum.operations.sizes import MustFit
 
 
 class CreateBase(WithSettings):
@@ -57,6 +58,7 @@ class ConfigBase(SettingsChange, VmPath):
     """The parameters for changing a guest's configuration."""
 
     skiplock: SkipLock = False
+    must_fit: MustFit = False
     force: Boolean = Field(
         False, description="Delete the volumes of removed disks instead of keeping them as unused disks."
     )
