@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fake_subvolumes
 import pytest
 from stories.test_dependents import DISK, ISO, VM, add_iso
 from three_nodes import TaskFailed, ThreeNodes
@@ -10,6 +11,7 @@ from kvorum.core import node_memory
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import Identity
 from kvorum.storage.model import Capabilities
+from kvorum.store import Edit
 
 DIRECTORY = Capabilities(False, ("raw", "qcow2"), frozenset({"qcow2"}), copied_snapshots=frozenset({"raw"}))
 BTRFS = Capabilities(False, ("raw", "qcow2"), frozenset({"raw"}))
@@ -32,6 +34,24 @@ def test_a_moved_disk_keeps_its_snapshots_and_else_its_format(
 ) -> None:
     assert target.format_of_copy(old, source) == new
     assert DIRECTORY.format_of_copy("raw", ZFS, small=True) == "raw"
+
+
+async def test_a_qcow2_disk_keeps_its_snapshots_on_each_way_to_btrfs(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    fake_subvolumes.install(nodes.patch)
+    btrfs = f"\nbtrfs: fast\n\tpath {nodes.root}/NODE/state/fast\n\tcontent images\n"
+    await nodes.store.write("storage.cfg", Edit(nodes.store).text("storage.cfg") + btrfs)
+    await nodes.create(100, scsi0=DISK)
+    await nodes.create(103, scsi0=DISK)
+    await nodes.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": "local"})
+    (backup,) = await nodes.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
+    await nodes.run("POST", "/nodes/n1/qemu", {"vmid": 101, "archive": backup["volid"], "storage": "fast"})
+    await nodes.run("POST", f"{VM}/clone", {"newid": 102, "storage": "fast"})
+    await nodes.run("POST", "/nodes/n1/qemu/103/migrate", {"target": "n2", "targetstorage": "fast"})
+    await nodes.run("POST", f"{VM}/move_disk", {"disk": "scsi0", "storage": "fast"})
+    for vmid in range(100, 104):
+        assert nodes.config(vmid).disks["scsi0"].file.startswith("fast:")
+        await nodes.run("POST", f"{nodes.vm(vmid)}/snapshot", {"snapname": "first"})
 
 
 async def test_a_detached_disk_remembers_its_options_while_it_is_unused(three_nodes: ThreeNodes) -> None:

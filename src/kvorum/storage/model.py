@@ -72,6 +72,10 @@ class Capabilities:
             return self.snapshots_by
         return SnapshotBy.STORAGE if small and format in self.copied_snapshots else None
 
+    def lacks_snapshots_of(self, format: str) -> bool:
+        """Returns whether a disk that arrives as qcow2 must become raw here to keep having snapshots."""
+        return format == "qcow2" and format in self.formats and self.snapshots == {"raw"}
+
     def format_of_copy(self, format: str, source: Capabilities, *, small: bool = False) -> str:
         """Returns the default format of a disk that comes from the storage ``source`` in ``format``.
 

@@ -297,6 +297,8 @@ class Restores:
                     raise StorageError("it was not on a storage")
                 kind = self._storages.get(name)
                 format = archived.format if archived.format in kind.capabilities.formats else None
+                if name != archived.storage and kind.capabilities.lacks_snapshots_of(archived.format):
+                    format = "raw"
                 targets[archived.key] = (
                     kind,
                     Allocation.of(kind).check_new("raw" if archived.key == "tpmstate0" else format),

@@ -265,6 +265,9 @@ class Outgoing:
             if drive := history.drive_key(config, disk.file) if is_copied else "":
                 target = self._storages.of_any_node(storage).capabilities
                 format = history.format_with_snapshots(drive, format, target) or format
+            elif is_copied and storage != volume.storage and not is_cloudinit(disk):
+                target = self._storages.of_any_node(storage).capabilities
+                format = "raw" if target.lacks_snapshots_of(format) else format
             read_only = is_copied and not disk.is_cdrom and tree.is_never_written(key, disk)
             disks.append(
                 DiskRequest(

@@ -202,7 +202,7 @@ class Preparation:
                 same_name = names.file_name(
                     Allocation.of(kind).volume_for(vmid, f"vm-{vmid}-{names.rest(volume)}", disk.format)
                 )
-            elif format == disk.format and not names.is_base(volume):
+            elif format == disk.format and not (names.is_base(volume) or _is_converted(volume, disk.format)):
                 same_name = names.file_name(volume)
             return await Allocation.of(kind).allocate(vmid, size, format, same_name, on_reserve, content)
         except StorageError:
@@ -361,3 +361,8 @@ def moved_config(vmid: int, text: str, volumes: dict[str, str]) -> GuestConfig:
 
 def _bracket(address: str) -> str:
     return f"[{address}]" if ":" in address else address
+
+
+def _is_converted(volume: VolumeId, format: str) -> bool:
+    """Returns whether a qcow2 file arrives in another format, which its name would not tell."""
+    return volume.name.endswith(".qcow2") and format != "qcow2"
