@@ -12,7 +12,9 @@ from kvorum.core.dependents import SubjectType
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Identity
+from kvorum.node import edited_files
 from kvorum.storage import Storages
+from kvorum.store.file_checks import FileChecks
 
 ANN, DISK, ISO = "ann@pve", "local:0.01,format=qcow2", "local:iso/a.iso"
 VM = "/nodes/n1/qemu/100"
@@ -71,6 +73,8 @@ async def test_a_storage_names_its_jobs_and_only_what_the_caller_may_see(three_n
     }
     await nodes.answer(Identity("root@pam"), "DELETE", "/storage/shared", {}, warnings=warnings)
     assert [text.rpartition(": ")[2] for text in warnings if "jobs" in text] == ["b.", "a."]
+    problems = await edited_files.find_problems(nodes["n1"].service(FileChecks))
+    assert {each.values["job"] for each in problems if each.code == "job-lacks-storage"} == {"a", "b"}
 
 
 async def test_only_those_who_manage_an_object_may_ask_about_it(three_nodes: ThreeNodes) -> None:

@@ -251,7 +251,7 @@ def missing(line: int, key: str, kind: Named, names: Iterable[str], known: Known
     """Yields a problem for each of ``names`` that does not exist."""
     for name in names:
         if name not in known.names(kind):
-            yield Problem(line, visible(f"{key}: there is no {kind} '{name}'"))
+            yield Problem(line, visible(f"{key}: there is no {kind} '{name}'"), missing=(kind, name))
 
 
 def check_sections(file: SectionFile, types: Mapping[str, EntryType], known: Known) -> list[Problem]:

@@ -55,6 +55,8 @@ class Problem:
     """The name of the affected entry in its list, or "" if no list shows that entry."""
     fatal: bool = field(default=False, compare=False)
     """Whether the error leaves the whole entry without effect."""
+    missing: tuple[str, str] | None = field(default=None, compare=False)
+    """The kind and the name of the object that the line names, if the error is that it does not exist."""
 
     def __str__(self) -> str:
         return f"line {self.line}: {self.cause}"

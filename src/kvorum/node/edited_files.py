@@ -15,6 +15,8 @@ from collections.abc import Callable, Sequence
 from functools import partial
 
 from kvorum.core import sections
+from kvorum.core.entry_checks import Named
+from kvorum.core.plain_text import visible
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, View
 from kvorum.notifications.conditions import is_reporter
 from kvorum.store import Store
@@ -41,6 +43,16 @@ LINE_WITHOUT_EFFECT = ProblemType(
     remedy="Correct the line in {file}, or remove it.",
     view=View(guest="summary", storage=True, node="shell"),
     manual="reference/files.md",
+)
+JOB_LACKS_STORAGE = ProblemType(
+    "job-lacks-storage",
+    Severity.ERROR,
+    values="job storage",
+    message="Backup job {job} can't write to {storage}, because no storage for backups has that name.",
+    remedy="Add the storage again, or give the job another one with 'pvesh set /cluster/backup/{job}'.",
+    page_remedy="Add the storage again, or edit the job and choose another place.",
+    view=View(datacenter="backups"),
+    manual="backup.md",
 )
 
 
@@ -110,6 +122,8 @@ def _object(checks: FileChecks, path: str) -> Object:
 
 def _entry(object: Object, path: str, problem: sections.Problem) -> Problem:
     file, line, reason = f"/etc/pve/{path}", problem.line, problem.cause.rstrip(".")
+    if problem.missing and problem.missing[0] == Named.BACKUP_STORAGE:  # usually a removal, and no edit
+        return JOB_LACKS_STORAGE.at(object, job=visible(problem.entry), storage=visible(problem.missing[1]))
     if problem.fatal:
         return ENTRY_WITHOUT_EFFECT.at(object, file=file, line=line, reason=reason)
     return LINE_WITHOUT_EFFECT.at(object, file=file, line=line, reason=reason)

@@ -71,7 +71,8 @@ async def test_jobs_and_matchers_that_never_work_say_so(
     uncovered = "/cluster/backup-info/not-backed-up"
     assert [row["vmid"] for row in await three_nodes.call("GET", uncovered)] == [100]
     listed = await file_problems(three_nodes, "jobs.cfg")
-    assert [(row["code"], row["severity"]) for row in listed] == [("entry-without-effect", "error")] * 6
+    assert [(row["code"], row["severity"]) for row in listed] == [("entry-without-effect", "error")] * 5
+    assert "job-lacks-storage" in [row["code"] for row in await three_nodes.call("GET", "/cluster/problems")]
 
     # The verdict follows the other file.
     await three_nodes.call("POST", "/pools", {"poolid": "web"})

@@ -241,6 +241,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "Für den Storage {storage} fehlt ein Paket: {packages}.|Führen Sie auf den betroffenen Knoten „apt install {packages}“ aus.",
     "entry-without-effect":
       "Ein Eintrag in {file} kann wegen Zeile {line} nicht wirken.|Korrigieren oder entfernen Sie den Eintrag in {file}.",
+    "job-lacks-storage":
+      "Sicherungsjob {job} kann nicht nach {storage} schreiben, weil kein Storage für Sicherungen so heißt.|Fügen Sie den Storage wieder hinzu, oder wählen Sie im Job einen anderen Ort.",
     "line-without-effect":
       "Zeile {line} in {file} wirkt nicht so, wie sie dasteht.|Korrigieren oder entfernen Sie die Zeile in {file}.",
     "storage-config-invalid":
