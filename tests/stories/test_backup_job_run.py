@@ -105,3 +105,18 @@ async def test_a_failed_run_belongs_to_its_job_and_its_problem_has_the_cause_and
     assert "dump" in problem.message
     log = (await nodes.wait(str(problem.values["upid"]))).log
     assert f"failed - {problem.values['reason']}" in log and "settings are not backed up" in log
+
+
+async def test_a_guest_that_is_protected_later_joins_the_job_with_its_place_off_site(
+    three_nodes: ThreeNodes,
+) -> None:
+    nodes, only_backups = three_nodes, {"replica": 0, "ha": 0, "incremental": 0, "storage": "local"}
+    for vmid in (100, 101):
+        await nodes.create(vmid, scsi0="local:0.001")
+    await nodes.run("POST", "/kvorum/cluster/protect", {"vms": 100, **only_backups})
+    await nodes.call("POST", "/kvorum/cluster/offsite", {"storage": "shared"})
+    await nodes.run("POST", "/kvorum/cluster/protect", {"vms": 101, "replica": 0, "ha": 0, "incremental": 0})
+    (job,) = await nodes.call("GET", "/cluster/backup")
+    assert (job["vmid"], job["offsite-storage"]) == ("100,101", "shared")
+    copies = await nodes.call("GET", "/nodes/n1/storage/shared/content", {"content": "backup"})
+    assert [each["vmid"] for each in copies] == [101]

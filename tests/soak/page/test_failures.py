@@ -44,7 +44,7 @@ def test_without_the_list_the_overview_does_not_claim_that_all_is_well(page: Pag
 
 def test_problems_are_german_if_their_code_is_known(open_page: Any, logged_in: Any, server: Any) -> None:
     server.world.problems = [
-        problem("backup-failed", "guest/100", "The last backup failed.", vmid=100),
+        problem("backup-failed", "guest/100", "The last backup failed.", vmid=100, reason="no space"),
         problem("backup-failed", "guest/101", "A value is missing."),
         problem("constructor", "cluster", "A later version reports this."),
     ]

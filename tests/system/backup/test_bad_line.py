@@ -90,3 +90,6 @@ async def test_a_place_off_site_whose_server_is_down_costs_a_run_no_wait_and_get
     assert task.status == "WARNINGS: 1" and "can't connect to '127.0.0.1'" in task.log
     (problem,) = await nodes["n1"].service(Twins).problems()
     assert "place off site: storage 'away': can't connect" in problem.message
+    await nodes.run("POST", "/kvorum/backup-jobs/night/run")
+    attempts = [each.failures for each in nodes["n1"].service(Twins)._open.values() if each.debt.is_offsite]
+    assert max(attempts) >= 2, "a debt that fails again must get its next pause, and not the longest"

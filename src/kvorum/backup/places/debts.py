@@ -343,8 +343,7 @@ class Twins:
             try:
                 await self._pay_to(second_place(self._store, self._storages, second), group, log)
             except KvorumError as error:
-                # Those that have just failed have their pause already.
-                self._fail([each for each in group if not each.error or each.due <= clock.now()], error)
+                self._fail([each for each in group if not each.error], error)
                 text = f"{_place_of(group[0].debt)} lacks the backup, and will be tried again: {error}"
                 log.warn(CodedWarning(text, error.cause) if error.cause else text)
             except asyncio.CancelledError:
@@ -360,8 +359,7 @@ class Twins:
             each.awaits = returned
         if returned:
             self.changed.notify()
-        if place.node == self._store.node and isinstance(kind := self._storages.open(entry), ResticStorage):
-            await kind.check_server()
+        await self._check_server(place, debts)
         # The newest backup matters most, but a backup server takes none that is older than its last one.
         for each in reversed(debts) if has_files(entry) else debts:
             if place.node not in ready_nodes(self._store):
@@ -373,7 +371,8 @@ class Twins:
                     and self._open.get(each.debt.key) is each
                 ):
                     await (self._save_settings if each.debt.is_of_settings else self._copy)(each, place, log)
-            except LineDown:  # the other guests and the pruning would each wait for the same server
+            except LineDown as error:  # the other guests and the pruning would each wait for the same server
+                self._fail(debts, error)
                 raise
             except (KvorumError, OSError) as error:
                 errors[each.debt.vmid] = error if isinstance(error, KvorumError) else BackupError(str(error))
@@ -389,6 +388,17 @@ class Twins:
                 await self._reach.pruner.reclaim(place, log)
         if errors:
             raise next(iter(errors.values()))
+
+    async def _check_server(self, place: Place, debts: Collection[_Open]) -> None:
+        """Fail all debts at once if their place's server is down, because restic would try for minutes."""
+        try:
+            if place.node == self._store.node:
+                kind = self._storages.get(place.storage)
+                if isinstance(kind, ResticStorage):
+                    await kind.check_server()
+        except KvorumError as error:
+            self._fail(debts, error)
+            raise
 
     async def _copy(self, owed: _Open, place: Place, log: TaskLog) -> None:
         debt, volume, owed.is_busy = owed.debt, VolumeId.parse(owed.debt.volume), True
