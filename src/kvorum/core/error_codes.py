@@ -39,6 +39,26 @@ class CodedWarning(CodedText):
     """The text of a warning, with a cause from ``ErrorCode``."""
 
 
+class InvalidValue(ValueError):
+    """A parser's error with a code. A ``ParameterError`` that quotes it gets that code."""
+
+    cause: Cause | None = None
+
+    def because(self, code: ErrorCode, /, **values: str | int) -> Self:
+        """Set the error's code and values, and return the error."""
+        self.cause = code.cause(**values)
+        return self
+
+
+def value_cause(error: BaseException | None, message: str) -> Cause | None:
+    """Returns the code of the ``InvalidValue`` that ``message`` quotes. ``error`` is or wraps that error."""
+    while error is not None:
+        if isinstance(error, InvalidValue) and str(error) in message:
+            return error.cause
+        error = error.__context__
+    return None
+
+
 def cause_of(text: str) -> Cause | None:
     """Returns the cause of a ``CodedText``, or ``None`` for any other text."""
     return text.cause if isinstance(text, CodedText) else None
@@ -72,6 +92,17 @@ class ErrorCode(Enum):
     TOO_SMALL = "A number is below its minimum.", "minimum"
     TOO_LARGE = "A number is above its maximum.", "maximum"
     WRONG_FORM = "A text does not have the form of the example.", "example"
+    OUT_OF_RANGE = "The value is no number within these limits.", "minimum", "maximum"
+    NOT_ABOVE = "A number is not above its limit.", "limit"
+    NOT_A_NUMBER = ("The value is no number.",)
+    NOT_A_WHOLE_NUMBER = ("The value is no whole number.",)
+    NOT_A_CHOICE = "The value is none of the choices.", "choices"
+    TOO_SHORT = "A text has too few characters.", "minimum"
+    TOO_LONG = "A text has too many characters.", "maximum"
+    INVALID_NAME = "A name may have only letters, digits and these signs.", "signs"
+    INVALID_SHORT_NAME = "A name may have only letters and digits, and only so many.", "maximum"
+    INVALID_VARIABLE = "A container's variable is not NAME=VALUE on one line.", "name"
+    INVALID_SSH_KEY = ("A line is not a public SSH key.",)
     INVALID_SCHEDULE = ("The text is not a schedule.",)
     NAME_TAKEN = "An object of this kind already has the name.", "name"
     EDITED = ("The settings have changed since the caller read their digest. Nothing was saved.",)
@@ -147,6 +178,7 @@ class ErrorCode(Enum):
     REGISTRY_WANTS_LOGIN = "The OCI image is private, or does not exist.", "image"
     REGISTRY_LIMITS_REQUESTS = "The registry has had too many requests from this address.", "image"
     APPLICATION_FAILED = "The new container exists, but its program has failed.", "vmid"
+    IMAGE_FAILED = "The container has the other image, but its program has failed.", "vmid"
 
     # Migration
     LOCAL_CD = "The target node lacks the image in a CD drive.", "vmid", "drive", "volume"
@@ -207,6 +239,10 @@ class ErrorCode(Enum):
     FIREWALL_TRIAL_OVER = ("No change waits for a confirmation. It may have been undone.",)
     FIREWALL_NAME_IN_USE = "A rule or an IP set needs the alias, IP set or group as it is.", "name", "file"
     FIREWALL_TOO_MANY_RULES = "The guest would have more rules than it may.", "count", "limit"
+    FORWARD_BLOCKED = (
+        "Warning: the firewall blocks a port forward. 'why' is such as 'host-rule' or 'guest-policy'.",
+        *("port", "vmid", "reason", "why", "pos", "node"),
+    )
     FIREWALL_FILE_BROKEN = "Warning: the file has an error, so its last good rules stay.", "file", "line"
     FIREWALL_FILE_STRICT = "Warning: the file has an error, and may have no last good rules.", "file", "line"
 

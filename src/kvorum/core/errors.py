@@ -22,11 +22,12 @@ from __future__ import annotations
 import errno
 import os
 import re
+import sys
 from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import ClassVar, Self
 
-from kvorum.core.error_codes import Cause, ErrorCode
+from kvorum.core.error_codes import Cause, ErrorCode, value_cause
 
 _MISSING_PRIVILEGE = re.compile(r"Permission check failed \((/[^\s,]*), ([\w.|]+)(\)| or )")
 
@@ -80,6 +81,7 @@ class ParameterError(KvorumError):
     """One or more parameters are wrong. ``errors`` maps each parameter's name to its error message.
 
     ``causes`` has the codes of those messages that have one. ``because`` gives all parameters the same code.
+    A message that quotes the ``InvalidValue`` which is being handled has that error's code.
     """
 
     code = 400
@@ -94,7 +96,10 @@ class ParameterError(KvorumError):
     ) -> None:
         super().__init__(message)
         self.errors: dict[str, str] = dict(errors)
-        self.causes = {name: cause for name, cause in (causes or {}).items() if cause and name in errors}
+        found = {name: value_cause(sys.exception(), text) for name, text in errors.items()} | {
+            **(causes or {})
+        }
+        self.causes = {name: cause for name, cause in found.items() if cause and name in errors}
         self._cause = ErrorCode.INVALID_PARAMETERS.cause() if errors else None
 
     def with_cause(self, cause: Cause | None) -> Self:

@@ -8,6 +8,8 @@ from __future__ import annotations
 import re
 from dataclasses import dataclass
 
+from kvorum.core.error_codes import ErrorCode, InvalidValue
+
 VMID_MIN = 100
 VMID_MAX = 999_999_999
 
@@ -21,10 +23,10 @@ _NODE, _STORAGE = re.compile(NODE), re.compile(STORAGE)
 def node_name(text: str) -> str:
     """Returns ``text`` if it is a valid node name (one DNS label, RFC 1123). Raises ``ValueError`` if not."""
     if not _NODE.fullmatch(text):
-        raise ValueError(
+        raise InvalidValue(
             f"'{text}' is not a node name; use 1 to 63 letters, digits and hyphens, and no hyphen at the "
             "start or end"
-        )
+        ).because(ErrorCode.INVALID_NAME, signs="-")
     return text
 
 
@@ -32,17 +34,19 @@ def vmid(value: int | str) -> int:
     """Returns the guest id as an integer. Raises ``ValueError`` unless it is from 100 to 999999999."""
     text = str(value)
     if not (text.isascii() and text.isdigit()) or not VMID_MIN <= int(text) <= VMID_MAX:
-        raise ValueError(f"'{value}' is not a VM id; use a whole number from {VMID_MIN} to {VMID_MAX}")
+        raise InvalidValue(
+            f"'{value}' is not a VM id; use a whole number from {VMID_MIN} to {VMID_MAX}"
+        ).because(ErrorCode.OUT_OF_RANGE, minimum=VMID_MIN, maximum=VMID_MAX)
     return int(text)
 
 
 def storage_name(text: str) -> str:
     """Returns ``text`` if it is a valid storage name. Raises ``ValueError`` if not."""
     if not _STORAGE.fullmatch(text):
-        raise ValueError(
+        raise InvalidValue(
             f"'{text}' is not a storage name; start with a letter, then use letters, digits, '-', '_', "
             "'.', and end with another letter or digit"
-        )
+        ).because(ErrorCode.INVALID_NAME, signs="- _ .")
     return text
 
 

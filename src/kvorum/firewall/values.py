@@ -14,6 +14,7 @@ import re
 import socket
 from collections.abc import Iterable, Sequence
 
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 from kvorum.firewall.large_files import ordered
 from kvorum.firewall.model import ICMP, ICMPV6, TCP, UDP, Addresses, Member, Name, Scope, Span
 
@@ -59,9 +60,9 @@ _ICMP_TYPES = {
 def name(text: str, limit: int = NAME_LENGTH) -> str:
     """Returns the name of an alias, an IP set or a group, in lower case."""
     if not re.fullmatch(NAME, text) or len(text) > limit:
-        raise ValueError(
+        raise InvalidValue(
             f"'{text}' is not a name; write a letter, then 1 to {limit - 1} letters, digits, '-' or '_'"
-        )
+        ).because(ErrorCode.INVALID_NAME, signs="- _")
     return text.lower()
 
 
@@ -81,7 +82,9 @@ def network(text: str) -> Span:
     try:
         parsed = ipaddress.ip_network(text if "%" not in text else "", strict=False)
     except ValueError:
-        raise ValueError(f"'{text}' is not an IP address or a network such as 192.0.2.0/24") from None
+        raise InvalidValue(f"'{text}' is not an IP address or a network such as 192.0.2.0/24").because(
+            ErrorCode.WRONG_FORM, example="192.0.2.0/24"
+        ) from None
     return Span(parsed.version, int(parsed.network_address), int(parsed.broadcast_address))
 
 
@@ -150,7 +153,9 @@ def protocol(text: str) -> int:
     """Reads the name or the number of an IP protocol."""
     number = _number(text, 255) or _PROTOCOLS.get(text.lower()) or _looked_up("protocol", text.lower())
     if not number or number > 255:
-        raise ValueError(f"'{text}' is not a protocol; write a name such as tcp, or a number from 1 to 255")
+        raise InvalidValue(
+            f"'{text}' is not a protocol; write a name such as tcp, or a number from 1 to 255"
+        ).because(ErrorCode.WRONG_FORM, example="tcp")
     return number
 
 
@@ -161,7 +166,9 @@ def ports(text: str) -> tuple[tuple[int, int], ...]:
     for item in text.split(","):
         ends = [_port(end) for end in re.split(r":|(?<=[0-9])-(?=[0-9]+$)", item, maxsplit=1)]
         if ends[0] > ends[-1]:
-            raise ValueError(f"'{item}' is not a range from a lower to a higher port")
+            raise InvalidValue(f"'{item}' is not a range from a lower to a higher port").because(
+                ErrorCode.WRONG_FORM, example="8000:8100"
+            )
         spans.append(Span(0, ends[0], ends[-1]))
     return tuple((span.first, span.last) for span in merged(spans))
 
@@ -179,7 +186,9 @@ def icmp_type(protocol: int, text: str) -> tuple[int | None, int | None]:
 def _port(text: str) -> int:
     number = _number(text, 65535)
     if number is None and (number := _looked_up("service", text.lower())) is None:
-        raise ValueError(f"'{text}' is not a port; write a number up to 65535, or a name from /etc/services")
+        raise InvalidValue(
+            f"'{text}' is not a port; write a number up to 65535, or a name from /etc/services"
+        ).because(ErrorCode.OUT_OF_RANGE, minimum=1, maximum=65535)
     return number
 
 

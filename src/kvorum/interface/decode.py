@@ -17,11 +17,11 @@ import msgspec
 from pydantic import ValidationError
 from pydantic_core import ErrorDetails
 
-from kvorum.core.error_codes import Cause, ErrorCode
+from kvorum.core.error_codes import Cause, ErrorCode, value_cause
 from kvorum.core.errors import ParameterError
 from kvorum.core.list_parameters import LISTS
 from kvorum.interface.declare import Parameters
-from kvorum.interface.formats import InvalidSchedule, split_list
+from kvorum.interface.formats import split_list
 
 Pairs: TypeAlias = Sequence[tuple[str, str]]
 
@@ -244,7 +244,20 @@ def _cause(error: ErrorDetails) -> Cause | None:
             return ErrorCode.TOO_SMALL.cause(minimum=str(context.get("ge")))
         case "less_than_equal":
             return ErrorCode.TOO_LARGE.cause(maximum=str(context.get("le")))
-    return ErrorCode.INVALID_SCHEDULE.cause() if isinstance(context.get("error"), InvalidSchedule) else None
+        case "greater_than":
+            return ErrorCode.NOT_ABOVE.cause(limit=str(context.get("gt")))
+        case "int_parsing" | "int_type" | "int_from_float":
+            return ErrorCode.NOT_A_WHOLE_NUMBER.cause()
+        case "float_parsing" | "float_type":
+            return ErrorCode.NOT_A_NUMBER.cause()
+        case "literal_error" | "enum":
+            choices = str(context.get("expected")).replace("' or '", "', '").replace("'", "")
+            return ErrorCode.NOT_A_CHOICE.cause(choices=choices)
+        case "string_too_long":
+            return ErrorCode.TOO_LONG.cause(maximum=str(context.get("max_length")))
+        case "string_too_short":
+            return ErrorCode.TOO_SHORT.cause(minimum=str(context.get("min_length")))
+    return value_cause(context.get("error"), error_message(error))
 
 
 def error_message(error: ErrorDetails) -> str:

@@ -17,6 +17,7 @@ from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema
 
 from kvorum.core import calendar_event
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 
 MAX_LIST_VALUES = 10_000
 _SEPARATOR = re.compile(r"[,;\0\s]+")
@@ -58,7 +59,9 @@ def _ip_address(text: str) -> str:
     try:
         return str(ipaddress.ip_address(text))
     except ValueError:
-        raise ValueError(f"'{text}' is not an IP address") from None
+        raise InvalidValue(f"'{text}' is not an IP address").because(
+            ErrorCode.WRONG_FORM, example="192.0.2.7"
+        ) from None
 
 
 IpAddress = Annotated[str, AfterValidator(_ip_address), SchemaPattern(IP_ADDRESS)]
@@ -88,15 +91,11 @@ TextList = Annotated[tuple[str, ...], BeforeValidator(split_each)]
 """A ``-list`` parameter: ``a,b;c d`` becomes ``("a", "b", "c", "d")``."""
 
 
-class InvalidSchedule(ValueError):
-    """A parameter is not a calendar event."""
-
-
 def _schedule(text: str) -> str:
     try:
         calendar_event.CalendarEvent.checked(text)
     except ValueError as error:
-        raise InvalidSchedule(str(error)) from None
+        raise InvalidValue(str(error)).because(ErrorCode.INVALID_SCHEDULE) from None
     return text
 
 

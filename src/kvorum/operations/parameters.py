@@ -15,6 +15,7 @@ from pydantic import (
     model_validator,
 )
 
+from kvorum.core.error_codes import value_cause
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.guests.config.changes import check_total
@@ -198,7 +199,7 @@ def emptied(parameters: Parameters, non_settings: frozenset[str], schema: Schema
 def _checked_settings(parameters: Parameters, non_settings: frozenset[str], schema: Schema) -> dict[str, str]:
     values = parameters.model_dump(exclude_none=True, by_alias=True)
     check_total({key: str(value) for key, value in values.items() if key not in non_settings}, {})
-    result, errors = {}, {}
+    result, errors, causes = {}, {}, {}
     for key, value in values.items():
         try:
             if key not in non_settings:
@@ -207,8 +208,9 @@ def _checked_settings(parameters: Parameters, non_settings: frozenset[str], sche
                 result[key] = schema.normalize(key, str(value))
         except ValueError as error:
             errors[key] = str(error).removeprefix(f"key '{key}': ")
+            causes[key] = value_cause(error, errors[key])
     if errors:
-        raise ParameterError(errors)
+        raise ParameterError(errors, causes=causes)
     return result
 
 

@@ -1,6 +1,6 @@
 /** Sends one request to the API, and converts its answer or its error. */
 
-import { loadSentences } from "../errors/sentences";
+import { loadErrorTexts } from "../errors/sentences";
 import { currentLanguage, words } from "../i18n/current";
 import type { Answer, AnswerBody, Known, Verb } from "./answers";
 import { noteAnswer, type Warned } from "./warnings";
@@ -21,39 +21,53 @@ export interface Explained {
   node?: string | undefined;
   /** The server's own words, if `message` replaces them. */
   details?: string | undefined;
+  /** Whether `message` is the server's English, because the page has no sentence for it. */
+  isOriginal?: boolean | undefined;
 }
 
 interface Refusal extends Explained {
   /** The errors of individual parameters. */
   fields?: Readonly<Record<string, string>>;
+  /** The page's names for those parameters. */
+  labels?: Readonly<Record<string, string>>;
 }
 
 /** A refused or failed request. `status` is 0 if there was no answer. */
 export class ApiError extends Error implements Explained {
   readonly fields: Readonly<Record<string, string>>;
+  readonly labels: Readonly<Record<string, string>>;
   /** The error message without the errors of individual parameters. Those are in `fields`. */
   readonly head: string;
   readonly coded: Cause | undefined;
   readonly node: string | undefined;
   readonly details: string | undefined;
+  readonly isOriginal: boolean | undefined;
 
   constructor(
     readonly status: number,
-    { message, fields = {}, coded, node, details }: Refusal,
+    { message, fields = {}, labels = {}, coded, node, details, isOriginal }: Refusal,
   ) {
-    super(withFields(message, fields));
+    super(withFields(message, fields, labels));
     this.name = "ApiError";
     this.fields = fields;
+    this.labels = labels;
     this.head = message;
     this.coded = coded;
     this.node = node;
     this.details = details;
+    this.isOriginal = isOriginal;
   }
 }
 
 /** Returns a message, followed by one line for each invalid parameter. */
-export const withFields = (message: string, fields: Readonly<Record<string, string>>): string =>
-  [message, ...Object.entries(fields).map(([name, text]) => `${name}: ${text.trim()}`)].join("\n");
+export const withFields = (
+  message: string,
+  fields: Readonly<Record<string, string>>,
+  labels: Readonly<Record<string, string>> = {},
+): string =>
+  [message, ...Object.entries(fields).map(([name, text]) => `${labels[name] ?? name}: ${text.trim()}`)].join(
+    "\n",
+  );
 
 /**
  * Returns one error for several objects that have failed, with a line for each. If all have the same cause,
@@ -256,17 +270,29 @@ async function readBody(response: Response): Promise<Body> {
 async function errorOf(status: number, reason: string, body: Body, path: string): Promise<ApiError> {
   const said = [body.message?.trim(), reason].find(Boolean) ?? `HTTP ${status}`;
   const { errors = {}, causes = {}, cause } = body;
-  const sentenceFor = cause && (await loadSentences());
-  const say = (coded: Cause | undefined) => coded && sentenceFor?.(coded, currentLanguage());
+  const [texts, language] = [cause && (await loadErrorTexts()), currentLanguage()];
   const segment = /^(?:\/kvorum)?\/nodes\/([^/]+)/.exec(path)?.[1];
   const node = segment === undefined ? undefined : decodeURIComponent(segment);
-  const message = say(cause) ?? (UNREACHABLE_STATUSES.has(status) ? silence(node) : said);
-  const fields = Object.fromEntries(
-    Object.entries(errors).map(([name, text]) => [name, say(causes[name]) ?? text]),
-  );
+  const message =
+    (cause && texts?.sentenceFor(cause, language)) ??
+    (UNREACHABLE_STATUSES.has(status) ? silence(node) : said);
+  const fields: Record<string, string> = {};
+  const labels: Record<string, string> = {};
+  for (const [name, text] of Object.entries(errors)) {
+    const own = texts?.parameterError(name, text, causes[name], language);
+    [labels[name], fields[name]] = [own?.label ?? name, own?.text ?? text];
+  }
   const original = withFields(said, errors);
   const details = original === withFields(message, fields) ? undefined : original;
-  return new ApiError(status, { message, fields, coded: Object.values(causes)[0] ?? cause, node, details });
+  return new ApiError(status, {
+    message,
+    fields,
+    labels,
+    coded: Object.values(causes)[0] ?? cause,
+    node,
+    details,
+    isOriginal: message === said,
+  });
 }
 
 function silence(node: string | undefined): string {

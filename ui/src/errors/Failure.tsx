@@ -1,10 +1,10 @@
 /** Shows an error: the page's sentences, the remedy as a button, and the server's own words as details. */
 
-import { useEffect, useState, type ComponentType } from "react";
+import { useEffect, useId, useState, type ComponentType } from "react";
 import { Alert } from "@patternfly/react-core";
 import type { Explained } from "../api/client";
 import type { TaskRow } from "../api/types";
-import { useText } from "../i18n/text";
+import { useLanguage, useText } from "../i18n/text";
 import { alsoLater } from "../shell/later";
 import type { ErrorActionsProps } from "./ErrorActions";
 import { loadSentences, useSentence } from "./sentences";
@@ -20,10 +20,27 @@ interface Props {
 
 /** The error of a change. */
 export function Failure({ text, onLeave }: { text: string | Explained | undefined } & Omit<Props, "error">) {
-  if (text === undefined) return null;
-  const error = typeof text === "string" ? { message: text } : text;
+  const { t, language } = useLanguage();
+  const id = useId();
+  const error: Explained | undefined = typeof text === "string" ? { message: text } : text;
+  const message = error?.message;
+  useEffect(() => {
+    // On a phone, a form's button can be a screen below its error.
+    const alert = message === undefined ? null : document.getElementById(id);
+    if (alert?.closest("form, [role=dialog]")) alert.scrollIntoView({ block: "nearest" });
+  }, [id, message]);
+  if (error === undefined) return null;
+  const isForeign = error.isOriginal === true && language !== "en";
   return (
-    <Alert className="kv-failure" isInline variant="danger" role="alert" title={error.message}>
+    <Alert
+      id={id}
+      className="kv-failure"
+      isInline
+      variant="danger"
+      role="alert"
+      title={isForeign ? t.errors.failed : error.message}
+    >
+      {isForeign && <p lang="en">{error.message}</p>}
       {(error.coded ?? error.details) && <ErrorHelp error={error} onLeave={onLeave} />}
     </Alert>
   );

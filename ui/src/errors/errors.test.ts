@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import openapi from "../../../src/kvorum/interface/openapi.json?raw";
-import { ERROR_TEXTS, sentenceFor } from "../i18n/errors";
+import { ERROR_TEXTS, parameterError, sentenceFor } from "../i18n/errors";
 import { readCluster } from "../tree/model";
 import { helpFor } from "./help";
 
@@ -48,4 +48,15 @@ test("an old error offers nothing that no longer fits the guest", () => {
   const locked = { code: "guest-locked", values: { vmid: 100, lock: "backup" } };
   expect(helpFor(locked, clusterWith({ status: "stopped", lock: "backup" }), "n1").fix?.kind).toBe("unlock");
   expect(helpFor(locked, clusterWith({ status: "stopped", lock: "suspended" }), "n1").fix).toBeUndefined();
+});
+
+test("a parameter's error has the page's name for it, and is never English on the German page", () => {
+  const cause = { code: "wrong-form", values: { example: "192.0.2.7/24" } };
+  const { label, text } = parameterError("ipconfig0", "ip=7 is wrong", cause, "de");
+  expect([label, text.includes("192.0.2.7/24")]).toEqual(["IP-Adresse", true]);
+  expect(parameterError("net0", "is wrong", undefined, "de").text).toBe(ERROR_TEXTS.de.refusedValue);
+  expect(parameterError("constructor", "is wrong", undefined, "en")).toEqual({
+    label: "constructor",
+    text: "is wrong",
+  });
 });

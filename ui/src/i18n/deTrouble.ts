@@ -18,6 +18,7 @@ export const deTrouble: Shape<typeof enTrouble> = {
     silent: "Der Server antwortet nicht.",
     silentNode: (node) => `Knoten ${node} antwortet nicht.`,
     details: "Details",
+    failed: "Das ist fehlgeschlagen. Der Server nennt den Grund auf Englisch:",
     objections: "Noch ist nichts geändert. Bitte beachten Sie:",
     anyway: "Trotzdem fortfahren",
     warnings: "Ihre Änderung wurde ausgeführt. Bitte beachten Sie:",

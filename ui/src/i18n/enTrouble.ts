@@ -18,6 +18,7 @@ export const enTrouble = {
     silent: "The server does not answer.",
     silentNode: (node: string) => `Node ${node} does not answer.`,
     details: "Details",
+    failed: "That has failed. The server says:",
     objections: "Nothing is changed yet. Please note:",
     anyway: "Continue anyway",
     warnings: "Your change was made. Please note:",

@@ -28,6 +28,13 @@ export function sentenceFor({ code, values }: Cause, language: Language): string
   return text && (isFirst ? text.charAt(0).toUpperCase() + text.slice(1) : text);
 }
 
+/** Returns the page's name for a parameter of the API, and its sentence for that parameter's error. */
+export function parameterError(name: string, text: string, cause: Cause | undefined, language: Language) {
+  const { parameters, refusedValue } = ERROR_TEXTS[language];
+  const label = Object.entries(parameters).find(([known]) => known === name.replace(/\d+$/, ""))?.[1];
+  return { label: label ?? name, text: (cause && sentenceFor(cause, language)) ?? (refusedValue || text) };
+}
+
 const isContainer = (id: unknown): boolean =>
   liveData.getQueryData<Resource[]>(["resources"])?.some(({ type, vmid }) => type === "lxc" && vmid === id) ??
   false;

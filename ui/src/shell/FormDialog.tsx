@@ -145,7 +145,12 @@ function Input({ spec, value, error, onChange }: InputProps) {
   if (kind === undefined || kind === "whole")
     return <Field {...common} holds={spec.unit ?? kind} placeholder={placeholder} list={spec.list} />;
   if (kind === "secret") return <Field {...common} secret="new-password" placeholder={placeholder} />;
-  const described = { id, value, "aria-describedby": hint || error ? `${id}-help` : undefined };
+  const described = {
+    id,
+    value,
+    "aria-invalid": error !== undefined,
+    "aria-describedby": hint || error ? `${id}-help` : undefined,
+  };
   return (
     <FormGroup label={label} fieldId={id} role={kind === "list" ? "group" : undefined}>
       {kind === "list" && <Choices id={id} options={options} value={value} onChange={onChange} />}

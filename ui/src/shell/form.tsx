@@ -64,10 +64,16 @@ export function useAttempt(...fields: string[]): Attempt {
       const invalidFields = Object.keys(serverErrors).filter((name) => fields.includes(name));
       const otherErrors = Object.entries(serverErrors).filter(([name]) => !fields.includes(name));
       setErrors(Object.fromEntries(invalidFields.map((name) => [name, serverErrors[name] ?? ""])));
-      const { coded, node, message, cause } = error as Explained & Error;
+      const { coded, node, message, cause, isOriginal } = error as Explained & Error;
       const { details } = (cause ?? error) as Explained; // The caller may have put the error into a sentence.
-      const head = error instanceof ApiError ? error.head : message;
-      setFailure({ message: withFields(head, Object.fromEntries(otherErrors)), coded, node, details });
+      const { head, labels } = error instanceof ApiError ? error : { head: message, labels: {} };
+      setFailure({
+        message: withFields(head, Object.fromEntries(otherErrors), labels),
+        coded,
+        node,
+        details,
+        isOriginal,
+      });
       return false;
     } finally {
       setWorking(false);

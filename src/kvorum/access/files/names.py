@@ -11,6 +11,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator
 
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 from kvorum.interface import SchemaPattern, split_list
 
 MAX_NAME = 64
@@ -37,10 +38,10 @@ def user_id(text: str) -> str:
     """Validate a user id, ``name@realm``."""
     name, at, realm = text.rpartition("@")
     if not at or len(text) > MAX_NAME or not _USER.fullmatch(name) or not _REALM.fullmatch(realm):
-        raise ValueError(
+        raise InvalidValue(
             f"value '{text}' does not look like a valid user name: write name@realm with at most "
             f"{MAX_NAME} characters, without spaces, ':', '/' or '!'"
-        )
+        ).because(ErrorCode.WRONG_FORM, example="anna@pve")
     return text
 
 
@@ -92,22 +93,26 @@ def acl_path(text: str) -> str:
     parts = path.split("/")[1:]
     is_known_area = path == "/" or parts[0] in AREAS
     if not _PATH.fullmatch(path) or not is_known_area or any(part in (".", "..") for part in parts):
-        raise ValueError(
+        raise InvalidValue(
             f"invalid ACL path '{text}': use / or a path below {', '.join('/' + a for a in AREAS)}"
-        )
+        ).because(ErrorCode.WRONG_FORM, example="/vms/100")
     return path
 
 
 def email(text: str) -> str:
     """Validate an e-mail address. An empty string is accepted too."""
     if text and (not _EMAIL.fullmatch(text) or not text.isprintable()):
-        raise ValueError(f"value '{text}' does not look like a valid email address")
+        raise InvalidValue(f"value '{text}' does not look like a valid email address").because(
+            ErrorCode.WRONG_FORM, example="anna@example.org"
+        )
     return text
 
 
 def _checked(pattern: re.Pattern[str], text: str, kind: str, rule: str) -> str:
     if len(text) > MAX_NAME or not pattern.fullmatch(text):
-        raise ValueError(f"'{text}' is not a {kind} name: {rule}")
+        raise InvalidValue(f"'{text}' is not a {kind} name: {rule}").because(
+            ErrorCode.INVALID_NAME, signs="- _ ."
+        )
     return text
 
 

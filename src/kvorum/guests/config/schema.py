@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from kvorum.core import comments, ids, plain_text, property_string
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import TextMemo
 from kvorum.guests.config import devices, values
@@ -149,7 +150,10 @@ def integer(low: int, high: int | None = None) -> Option:
 
     def validate(text: str) -> int:
         if not re.fullmatch(r"-?\d+", text) or int(text) < low or (high is not None and int(text) > high):
-            raise ValueError(f"'{text}' is not {allowed}")
+            error = InvalidValue(f"'{text}' is not {allowed}")
+            if high is None:
+                raise error.because(ErrorCode.TOO_SMALL, minimum=low)
+            raise error.because(ErrorCode.OUT_OF_RANGE, minimum=low, maximum=high)
         return int(text)
 
     return Option(validate, allowed, lambda text: str(int(text)), int, "integer")
@@ -160,7 +164,9 @@ def number(low: float, high: float) -> Option:
 
     def validate(text: str) -> float:
         if not re.fullmatch(r"\d+(\.\d+)?", text) or not low <= float(text) <= high:
-            raise ValueError(f"'{text}' is not a number from {low:g} to {high:g}")
+            raise InvalidValue(f"'{text}' is not a number from {low:g} to {high:g}").because(
+                ErrorCode.OUT_OF_RANGE, minimum=f"{low:g}", maximum=f"{high:g}"
+            )
         return float(text)
 
     def show(text: str) -> float:
@@ -174,19 +180,25 @@ def choice(*words: str) -> Option:
 
     def validate(text: str) -> str:
         if text not in words:
-            raise ValueError(f"'{text}' is unknown")
+            raise InvalidValue(f"'{text}' is unknown").because(
+                ErrorCode.NOT_A_CHOICE, choices=", ".join(words)
+            )
         return text
 
     return Option(validate, ", ".join(words))
 
 
-def pattern(expression: str, allowed: str) -> Option:
-    """Returns an ``Option`` that accepts any text that matches a regular expression."""
+def pattern(expression: str, allowed: str, signs: str = "") -> Option:
+    """Returns an ``Option`` that accepts any text that matches a regular expression.
+
+    For a name, ``signs`` lists what it may have beside letters and digits.
+    """
     compiled = re.compile(expression)
 
     def validate(text: str) -> str:
         if not compiled.fullmatch(text):
-            raise ValueError(f"'{text}' is not valid")
+            error = InvalidValue(f"'{text}' is not valid")
+            raise error.because(ErrorCode.INVALID_NAME, signs=signs) if signs else error
         return text
 
     return Option(validate, allowed)
@@ -253,6 +265,7 @@ _DNS_LABEL = r"[a-zA-Z0-9](?:[a-zA-Z0-9-]{0,61}[a-zA-Z0-9])?"
 NAME = pattern(
     rf"(?=.{{1,253}}$){_DNS_LABEL}(?:\.{_DNS_LABEL})*",
     "letters, digits, '-' and '.', as in web-1.example.org",
+    signs="- .",
 )
 VOLUME = Option(ids.VolumeId.parse, "STORAGE:VOLUME")
 
@@ -260,7 +273,7 @@ VOLUME = Option(ids.VolumeId.parse, "STORAGE:VOLUME")
 def _check_tags(text: str) -> None:
     for word in values.words(text):
         if not _TAG.fullmatch(word):
-            raise ValueError(f"'{word}' is not a tag")
+            raise InvalidValue(f"'{word}' is not a tag").because(ErrorCode.INVALID_NAME, signs="_ . + -")
 
 
 COMMON: Mapping[str, Option] = {

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 
 from kvorum.core import property_string
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 
 FOREIGN_DELAY_S = 60
 """How long the start delays of other tenants' guests may hold a guest up."""
@@ -87,7 +88,9 @@ def check_search_domains(text: str) -> None:
     """Raise ``ValueError`` unless every entry of a ``searchdomain`` list is a domain name."""
     for word in words(text):
         if not is_domain(word):
-            raise ValueError(f"'{word}' is not a domain")
+            raise InvalidValue(f"'{word}' is not a domain").because(
+                ErrorCode.WRONG_FORM, example="example.org"
+            )
 
 
 def is_domain(word: str) -> bool:
@@ -103,7 +106,9 @@ def check_interface(key: str, text: str, version: int) -> None:
         address = None
     if address is None or address.version != version or "/" not in text:
         example = "192.0.2.7/24" if version == 4 else "2001:db8::7/64"
-        raise ValueError(f"{key}={text} is not an address with a prefix length, such as {example}")
+        raise InvalidValue(f"{key}={text} is not an address with a prefix length, such as {example}").because(
+            ErrorCode.WRONG_FORM, example=example
+        )
 
 
 def check_address(key: str, text: str, version: int | None) -> None:
@@ -111,6 +116,8 @@ def check_address(key: str, text: str, version: int | None) -> None:
     try:
         address = ipaddress.ip_address(text)
     except ValueError:
-        raise ValueError(f"{key}={text} is not an IP address") from None
+        raise InvalidValue(f"{key}={text} is not an IP address").because(
+            ErrorCode.WRONG_FORM, example="192.0.2.1"
+        ) from None
     if version is not None and address.version != version:
         raise ValueError(f"{key}={text} is not an IPv{version} address")

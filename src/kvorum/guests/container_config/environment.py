@@ -12,6 +12,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 from kvorum.core.plain_text import stripped
 
 PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
@@ -29,7 +30,9 @@ def parse(text: str) -> dict[str, str]:
     for part in filter(None, (_SEPARATOR if is_dotted(text) else _PLAIN_SEPARATOR).split(text)):
         if not (match := _VARIABLE.fullmatch(part)):
             name, equals, _ = part.partition("=")  # auditors see this message, so it has no value
-            raise ValueError(f"'{name}{equals and '=…'}' is not NAME=VALUE on one line")
+            raise InvalidValue(f"'{name}{equals and '=…'}' is not NAME=VALUE on one line").because(
+                ErrorCode.INVALID_VARIABLE, name=name[:80]
+            )
         variables[match[1]] = match[2]
     return variables
 

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from typing import ClassVar
 
 from kvorum.core import property_string
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 
 
 @dataclass(frozen=True, slots=True)
@@ -188,7 +189,9 @@ def memory_mib(text: str) -> int:
     """Parses a ``memory`` value, such as ``2048`` or ``current=2048``, into MiB. Raises ``ValueError``."""
     value = property_string.parse(text, "current").get("current", "")
     if not value.isdigit() or not 16 <= int(value) <= 4_178_944:
-        raise ValueError(f"'{text}' is not an amount of memory")
+        raise InvalidValue(f"'{text}' is not an amount of memory").because(
+            ErrorCode.OUT_OF_RANGE, minimum=16, maximum=4_178_944
+        )
     return int(value)
 
 

@@ -9,6 +9,7 @@ from ipaddress import IPv4Address, IPv4Network, IPv6Address, IPv6Network
 
 from kvorum.core import property_string
 from kvorum.core.entry_checks import words
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 
 Address = IPv4Address | IPv6Address
 Network = IPv4Network | IPv6Network
@@ -28,7 +29,9 @@ _LABEL = "[a-zA-Z0-9](?:[-a-zA-Z0-9]{0,61}[a-zA-Z0-9])?"
 def name(text: str) -> str:
     """Returns the name of a zone or a vnet."""
     if not re.fullmatch(NAME, text):
-        raise ValueError(f"'{text}' is not a name of 2 to 8 letters and digits that begins with a letter")
+        raise InvalidValue(
+            f"'{text}' is not a name of 2 to 8 letters and digits that begins with a letter"
+        ).because(ErrorCode.INVALID_SHORT_NAME, maximum=8)
     return text
 
 
@@ -37,7 +40,9 @@ def number(low: int, high: int) -> Callable[[str], int]:
 
     def parse(text: str) -> int:
         if not (re.fullmatch("[0-9]{1,10}", text) and low <= int(text) <= high):
-            raise ValueError(f"'{text}' is not a whole number from {low} to {high}")
+            raise InvalidValue(f"'{text}' is not a whole number from {low} to {high}").because(
+                ErrorCode.OUT_OF_RANGE, minimum=low, maximum=high
+            )
         return int(text)
 
     return parse
@@ -49,10 +54,14 @@ port, mtu = number(1, 65535), number(MIN_MTU, MAX_MTU)
 def ports(text: str) -> range:
     """Parses ``8080`` or ``10000-10100``."""
     if not re.fullmatch(PORTS, text):
-        raise ValueError(f"'{text}' is not a port such as 8080, or a range such as 10000-10100")
+        raise InvalidValue(f"'{text}' is not a port such as 8080, or a range such as 10000-10100").because(
+            ErrorCode.WRONG_FORM, example="8080"
+        )
     first, _, last = text.partition("-")
     if not (found := range(port(first), port(last or first) + 1)):
-        raise ValueError(f"the range {text} is empty; write the lower port first")
+        raise InvalidValue(f"the range {text} is empty; write the lower port first").because(
+            ErrorCode.WRONG_FORM, example="10000-10100"
+        )
     return found
 
 
@@ -65,12 +74,16 @@ def address(text: str) -> Address:
     try:
         return ipaddress.ip_address(text if "%" not in text else "")
     except ValueError:
-        raise ValueError(f"'{text}' is not an IP address") from None
+        raise InvalidValue(f"'{text}' is not an IP address").because(
+            ErrorCode.WRONG_FORM, example="192.0.2.7"
+        ) from None
 
 
 def ipv4_address(text: str) -> IPv4Address:
     if not isinstance(found := address(text), IPv4Address):
-        raise ValueError(f"'{text}' is not an IPv4 address")
+        raise InvalidValue(f"'{text}' is not an IPv4 address").because(
+            ErrorCode.WRONG_FORM, example="192.0.2.7"
+        )
     return found
 
 
@@ -79,15 +92,21 @@ def network(text: str) -> Network:
     try:
         found = ipaddress.ip_interface(text if "%" not in text else "")
     except ValueError:
-        raise ValueError(f"'{text}' is not a range of addresses such as 10.7.0.0/24") from None
+        raise InvalidValue(f"'{text}' is not a range of addresses such as 10.7.0.0/24").because(
+            ErrorCode.WRONG_FORM, example="10.7.0.0/24"
+        ) from None
     if found.ip != found.network.network_address:
-        raise ValueError(f"'{text}' is not the start of its range; write {found.network}")
+        raise InvalidValue(f"'{text}' is not the start of its range; write {found.network}").because(
+            ErrorCode.WRONG_FORM, example=str(found.network)
+        )
     return found.network
 
 
 def ipv4_network(text: str) -> IPv4Network:
     if not isinstance(found := network(text), IPv4Network):
-        raise ValueError(f"'{text}' is not IPv4; write a range such as 10.7.0.0/24")
+        raise InvalidValue(f"'{text}' is not IPv4; write a range such as 10.7.0.0/24").because(
+            ErrorCode.WRONG_FORM, example="10.7.0.0/24"
+        )
     return found
 
 
@@ -134,7 +153,9 @@ def mac(text: str) -> str:
 
 def domain(text: str) -> str:
     if len(text) > 180 or not re.fullmatch(rf"{_LABEL}(?:\.{_LABEL})*", text):
-        raise ValueError(f"'{text}' is not a domain such as lab.internal")
+        raise InvalidValue(f"'{text}' is not a domain such as lab.internal").because(
+            ErrorCode.WRONG_FORM, example="lab.internal"
+        )
     return text.lower()
 
 
