@@ -91,7 +91,7 @@ def simulate(to: str = "host", protocol: str = "tcp", verbose: str = "", **optio
         if node := answer.get("forwarding-node"):
             zone, answer = f"node {node}", ask(direction, f"/kvorum/nodes/{quote(node)}", "")
         if "forward" in answer:
-            steps.append((f"{'FORWARD' if direction == 'in' else 'OUT'} of {zone}", answer))
+            steps.append((f"{direction.upper()} of {zone}", answer))
             steps += _behind_forward(answer, given)
             break
         steps.append((f"{direction.upper()} of {zone}", answer))
@@ -104,20 +104,19 @@ def simulate(to: str = "host", protocol: str = "tcp", verbose: str = "", **optio
 def _behind_forward(answer: Any, given: Mapping[str, str]) -> Iterator[tuple[str, Any]]:
     """Yields the later places on a port forward's way with their answers, until one stops the packet."""
     forward = answer["forward"]
-    question = {key: value for key, value in given.items() if key != "source"}
-    question |= {"dest": forward["address"], "dport": str(forward["port"])}
+    question = {key: value for key, value in given.items() if key not in ("source", "dest")}
 
-    def ask(path: str, direction: str, source: str) -> Any:
+    def ask(path: str, source: str, **translated: str) -> Any:
         sender = {"source": forward[source]} if source in forward else {}
-        return _call("GET", f"{path}/firewall/explain", question | sender | {"direction": direction})
+        return _call("GET", f"{path}/firewall/explain", question | sender | translated | {"direction": "in"})
 
     if answer["action"] == "ACCEPT" and (node := forward.get("gateway-node")):
-        answer = ask(f"/kvorum/nodes/{quote(node)}", "forward", "gateway-source")
-        yield f"FORWARD of the gateway {node}", answer
+        answer = ask(f"/kvorum/nodes/{quote(node)}", "gateway-source")
+        yield f"IN of the gateway {node}", {key: value for key, value in answer.items() if key != "forward"}
     if answer["action"] == "ACCEPT":
         path = _side(f"vm{forward['vmid']}", "")[0]
         zone = f"{'ct' if '/lxc/' in path else 'vm'}{forward['vmid']}"
-        yield f"IN of {zone}", ask(path, "in", "source")
+        yield f"IN of {zone}", ask(path, "source", dest=forward["address"], dport=str(forward["port"]))
 
 
 def _side(zone: str, node_interface: str) -> tuple[str, str]:

@@ -19,6 +19,7 @@ from kvorum.firewall.model import (
     TCP,
     UDP,
     Action,
+    Address,
     Addresses,
     AnyRule,
     BrokenRule,
@@ -85,6 +86,17 @@ class Gateway:
 
 
 @dataclass(frozen=True, slots=True)
+class Forwarded:
+    """A port forward that leads to a guest."""
+
+    protocol: int
+    ports: range
+    """The ports on the nodes' addresses."""
+    address: Address
+    guest_ports: range
+
+
+@dataclass(frozen=True, slots=True)
 class Needs:
     """The traffic that a node needs, whatever the rules say. Spans are sorted and don't overlap."""
 
@@ -112,6 +124,9 @@ class Needs:
     """Whether an ACME server is about to ask port 80."""
     tunnels: tuple[Tunnel, ...] = ()
     gateways: tuple[Gateway, ...] = ()
+    forwards: tuple[Forwarded, ...] = ()
+    relays: tuple[Span, ...] = ()
+    """The addresses of the nodes that apply the cluster's rules before they pass a connection on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -140,8 +155,8 @@ def node_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> d
         (FORWARD, shared.policy_forward, own.log_level_forward),
     ):
         rules = [
-            *_rules("host", host.rules, direction, cluster, {}),
-            *_rules("cluster", cluster.rules, direction, cluster, {}),
+            *rule_steps("host", host.rules, direction, cluster, {}),
+            *rule_steps("cluster", cluster.rules, direction, cluster, {}),
         ]
         if direction is FORWARD and not rules and policy is Action.ACCEPT:
             continue
@@ -152,6 +167,73 @@ def node_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> d
         guards = (*_needed(direction, own, needs), *_node_guards(direction, cluster, own))
         chains[direction] = Chain(direction, guards, (), (*rules, _policy(policy, level)))
     return chains
+
+
+def forward_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> dict[Direction, Chain]:
+    """Returns the chains that a port forward's connection must pass in a node, instead of the node's own.
+
+    Their steps match a connection as its client has sent it. So each rule decides alike on the gateway's node
+    and on a node that passes the connection on, although the two translate it differently.
+    """
+    own, chains = host.options, {}
+    if not (own.enable and needs.forwards):
+        return {}
+
+    def steps(direction: Direction) -> list[Step]:
+        # Only the first node sees the client, so the gateway must not judge the client again.
+        relayed = [_accept(Why.CLUSTER, source=Among(needs.relays, "relays"))] if needs.relays else []
+        shared = rule_steps("cluster", cluster.rules, direction, cluster, {})
+        found = (*rule_steps("host", host.rules, direction, cluster, {}), *relayed, *shared)
+        return [step for step in found if not step.service or step.service.protocol in (TCP, UDP)]
+
+    incoming = [step for step in steps(IN) if not _is_catch_all(step)]
+    if BLACKLIST in cluster.ipsets or any(step.action is not Action.ACCEPT for step in incoming):
+        guards = (*_blacklist(cluster), _accept(Why.ESTABLISHED, trait=Trait.ESTABLISHED))
+        chains[IN] = Chain(IN, guards, (), (*incoming, _accept(Why.FORWARDED)))
+    routed, policy = steps(FORWARD), cluster.options.policy_forward
+    if policy is not Action.ACCEPT or any(step.origin.file for step in routed):
+        rules = [part for step in routed for part in _as_sent(step, needs.forwards)]
+        guards = tuple(_node_guards(FORWARD, cluster, own))
+        chains[FORWARD] = Chain(FORWARD, guards, (), (*rules, _policy(policy, own.log_level_forward)))
+    return chains
+
+
+def forwarded_services(forwards: Sequence[Forwarded]) -> list[Service]:
+    """Returns the forwards' ports on the nodes, for each protocol."""
+    found = (
+        (protocol, [each.ports for each in forwards if each.protocol == protocol]) for protocol in (TCP, UDP)
+    )
+    return [Service(protocol, dest_ports=_joined(ranges)) for protocol, ranges in found if ranges]
+
+
+def _is_catch_all(step: Step) -> bool:
+    """Returns whether a rule only blocks all the rest, as the policy does. Neither closes a forward."""
+    names_something = step.source or (step.service and step.service.dest_ports)
+    return step.origin.why is Why.RULE and step.action is not Action.ACCEPT and not names_something
+
+
+def _as_sent(step: Step, forwards: Sequence[Forwarded]) -> Iterator[Step]:
+    """Yields the steps of a FORWARD rule, which may name the guest's address and port, or the nodes' port."""
+    named = step.service.dest_ports if step.service else ()
+    if step.dest is None:
+        yield step
+        if not named:
+            return
+    for service in (step.service,) if step.service else (Service(TCP), Service(UDP)):
+        ranges = []
+        for each in forwards:
+            if each.protocol == service.protocol and (step.dest is None or step.dest.holds(each.address)):
+                first = each.guest_ports[0]
+                ranges += [
+                    each.ports[max(low - first, 0) : max(high + 1 - first, 0)]
+                    for low, high in named or ((0, 65535),)
+                ]
+        if dest_ports := _joined(ranges):
+            yield replace(step, dest=None, service=replace(service, dest_ports=dest_ports))
+
+
+def _joined(ranges: Sequence[range]) -> tuple[tuple[int, int], ...]:
+    return tuple(sorted((each[0], each[-1]) for each in ranges if each))
 
 
 def card_chains(
@@ -171,7 +253,7 @@ def card_chains(
     ):
         rules = (
             replace(step, iface="") if step.iface else step
-            for step in _rules("guest", guest.rules, direction, cluster, sets)
+            for step in rule_steps("guest", guest.rules, direction, cluster, sets)
             if step.iface in ("", card.key)
         )
         chains[direction] = Chain(
@@ -354,7 +436,7 @@ def _card_common(
     return tuple(steps)
 
 
-def _rules(
+def rule_steps(
     file: str,
     rules: Sequence[AnyRule],
     direction: Direction,

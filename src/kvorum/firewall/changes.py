@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterator
 from kvorum.core import plain_text
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict
-from kvorum.firewall import edits, stored, trial, vnet_sets
+from kvorum.firewall import blocked, edits, stored, trial, vnet_sets
 from kvorum.firewall.document import Level, Part
 from kvorum.firewall.large_files import in_worker
 from kvorum.firewall.last_good import OWN_FILE
@@ -23,6 +23,7 @@ from kvorum.firewall.lockout import Judge
 from kvorum.firewall.model import MAX_GUEST_RULES, GuestFirewall, Name, Scope
 from kvorum.firewall.stored import Reader, Target
 from kvorum.interface import Context
+from kvorum.network.vnets import stored as networks
 from kvorum.store import Store, Write
 from kvorum.store.edits import Edit, edit_files
 
@@ -56,7 +57,14 @@ async def change(ctx: Context, target: Target, make: Callable[[Edit], None], gua
         if edit.operations and target.level is not Level.HOST:
             stored.note_defaults(edit, defaults)
 
+    forwards = networks.forwards(ctx.store)
+    if target.level is Level.GUEST:
+        forwards = tuple(each for each in forwards if str(each.vmid) == target.owner)
+    were_blocked = await blocked.blocks(ctx, forwards)
     await edit_files(ctx.store, guarded, who=ctx.identity.name, run=in_worker)
+    for forward, block in (await blocked.blocks(ctx, forwards)).items():
+        if forward not in were_blocked:
+            ctx.warnings.append(block.warning(forward))
     file = await in_worker(lambda: target.resolved(stored.reader(ctx.store)))
     if fatal := [each for each in file.problems if each.fatal]:
         ctx.warnings.append(await _warning_of_error(ctx, target, fatal[0].line, f"{target.path} {fatal[0]}"))

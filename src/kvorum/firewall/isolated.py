@@ -52,14 +52,16 @@ class Way:
     """How a forward brings a packet from a node to its guest."""
 
     vmid: int
-    here: Packet | None
-    """The packet as the node's rules see it, or None if it does not pass this node."""
+    passes_node: bool
+    """Whether the packet passes this node, and does not go straight to the gateway."""
     gateway: str
     """The gateway's node if that is another one, or else ""."""
     routed: Packet
-    """The packet as the gateway's rules see it."""
+    """The packet as the gateway has translated it."""
     sender: Address | None
     """The address that the guest sees."""
+    next_hop: Address | None
+    """The address of the gateway's node, to which another node passes the packet on."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,18 +126,17 @@ class Isolation:
             return None
         routed = replace(packet, dest=address, dest_port=packet.dest_port - forward.port + forward.to_port)
         is_neighbour = packet.source is not None and _has(vnet, packet.source)
+        next_hop = _tunnel(self.reports[gateway])
+        passes_node = gateway == node or not (is_floating or is_neighbour)
         if gateway == node:
-            here, gateway = routed, ""
-        elif is_floating or is_neighbour:  # the packet goes straight to the gateway
-            here = None
-        elif packet.dest_port in self.reports[gateway].taken_of(forward):
-            return None
-        else:
-            here = replace(packet, dest=_tunnel(self.reports[gateway]))
+            gateway = ""
+        elif passes_node:
+            if packet.dest_port in self.reports[gateway].taken_of(forward):
+                return None
             routed = replace(routed, source=_tunnel(report))
         is_hidden = is_neighbour or not vnet.has_way_out
         sender = next(e.gateway for e in vnet.served if address in e.network) if is_hidden else routed.source
-        return Way(forward.vmid, here, gateway, routed, sender)
+        return Way(forward.vmid, passes_node, gateway, routed, sender, next_hop)
 
     def forwarding_node(self, packet: Packet) -> str:
         """Returns the node that has a packet's destination address, if a forward takes the packet there."""

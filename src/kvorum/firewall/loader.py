@@ -110,7 +110,7 @@ class Loader:
         self._lock = asyncio.Lock()
         own = (HOST_FILE.format(node=store.node), *(each.config_folder(store.node) for each in GuestType))
         files = store.on_files("firewall", *own, *needs.FILES, *vnets.FILES)
-        on = [files, store.on_published(KEY), store.watch_membership]
+        on = [files, store.on_published(KEY), store.on_published(needs.RELAY_KEY), store.watch_membership]
         self._reconciler = Reconciler("firewall", self._follow, on=on)
         self._ports: dict[str, tuple[Port, float]] = {}
         """The cards of this node's guests, and when each was admitted."""
@@ -310,6 +310,8 @@ class Loader:
         await asyncio.shield(self._sync(turn=next(iter(self.plan.waiting), "")))
         await self._save()
         self._store.keep_published(KEY, msgspec.msgpack.encode(self._addresses[:500]) if self.files else None)
+        is_relay = self.state is State.RUNNING and self.plan.node and self.needs.forwards
+        self._store.keep_published(needs.RELAY_KEY, b"1" if is_relay else None)
         # Without quorum, the node's own corosync.conf may change without the store's.
         is_settled = self._store.membership.quorate and not self._surveyor.awaits_names
         look_s = LOOK_S if is_settled and self.state is not State.FAILED else SOON_S

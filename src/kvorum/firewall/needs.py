@@ -30,6 +30,7 @@ from kvorum.firewall.steps import single
 from kvorum.firewall.values import merged, network
 from kvorum.ha.settings import config as ha_config
 from kvorum.network.bridge import has_public_address
+from kvorum.network.vnets import stored as networks
 from kvorum.operations.migration.transport import cluster_transport
 from kvorum.storage import config as storage_config
 from kvorum.storage.kinds.rbd.settings import monitors
@@ -39,6 +40,8 @@ RESOLVE_EVERY_S = 60.0
 RESOLVE_WAIT_S = 0.5
 """How long new rules wait for the addresses of a new host name."""
 FILES = ("corosync.conf", storage_config.FILE, ha_config.FENCING, domains_cfg.FILE, join_token.FILE)
+RELAY_KEY = "firewall-relay"
+"""A node publishes this key while it filters the connections of port forwards."""
 
 _CEPH = ports(TCP, 3300, 6789, (6800, 7568))
 _ISCSI = ports(TCP, 3260)
@@ -238,6 +241,8 @@ class Surveyor:
         self.vnets = self.vnets.updated(store)
         peers = merged([*self._spans(found.peers), *self._further_peers(published)])
         gateways = vnets.gateways(self.vnets.networks, store.node)
+        forwards = tuple(filter(None, map(self.vnets.forwarded, networks.forwards(store))))
+        relayed = (each for node in store.published(RELAY_KEY) for each in self.node_addresses.get(node, ()))
         asks_names = names or any(each.has_dnsmasq for each in gateways)
         needs = Needs(
             peers=peers,
@@ -252,6 +257,8 @@ class Surveyor:
             is_joining=any(not token.used and token.expires > time.time() for token in tokens),
             tunnels=vnets.tunnels(self.vnets.networks, store.node, peers),
             gateways=gateways,
+            forwards=forwards,
+            relays=merged(self._spans(relayed)) if forwards else (),
         )
         return Surroundings(needs, local_network, tuple(str(i.ip) for i in host.interfaces))
 

@@ -91,6 +91,26 @@ def node_table(chains: Mapping[Direction, Chain], limit: RateLimit) -> Table:
     return table
 
 
+def add_forwards(
+    table: Table, chains: Mapping[Direction, Chain], services: Sequence[Service], limit: RateLimit
+) -> None:
+    """Add the chains for the port forwards with these ports to a node's table. See ``forward_chains``."""
+    for direction, chain in chains.items():
+        own, name = chain_name("", direction), chain_name("host-forwarded", direction)
+        writer = _Writer(table, direction, limit, own, 0, as_sent=True)
+        table.chains[name] = tuple(writer.chain(chain))
+        entries = tuple(
+            f"ct status dnat meta nfproto ipv4 {' '.join(conditions)} goto {name}"
+            for service in services
+            for conditions in itertools.product(*writer.service(service, 1))
+        )
+        if direction is Direction.IN:
+            # What a chain with its own hook accepts still has to pass the FORWARD rules.
+            table.chains["forwarded"], table.hooks["forwarded"] = entries, "forward priority -1"
+        else:
+            table.chains[own] = (*entries, *table.chains[own])
+
+
 def card_part(port: str, vmid: int, chains: Mapping[Direction, Chain], limit: RateLimit) -> Table:
     """Returns what one card adds to the guests' table. ``port`` is the card's interface on the node."""
     table, mark = Table(ports={port}), connection_mark(vmid)
@@ -235,6 +255,8 @@ class _Writer:
     limit: RateLimit
     name: str
     vmid: int
+    as_sent: bool = False
+    """Whether the destination's address and port are those from before NAT."""
 
     def chain(self, chain: Chain) -> Iterator[str]:
         for step in chain.guards:
@@ -274,7 +296,8 @@ class _Writer:
         elif step.source or step.dest:
             for version, ip in _FAMILIES.items():
                 sources = self._among(f"{ip} saddr", step.source, version, most)
-                for pair in itertools.product(sources, self._among(f"{ip} daddr", step.dest, version, most)):
+                dest = f"ct original {ip} daddr" if self.as_sent else f"{ip} daddr"
+                for pair in itertools.product(sources, self._among(dest, step.dest, version, most)):
                     yield " ".join(filter(None, pair))
         else:
             yield ""
@@ -320,11 +343,12 @@ class _Writer:
         if step.other_protocol_than is not None:
             yield [f"meta l4proto != {step.other_protocol_than:d}"]
         if step.service:
-            yield from self._service(step.service, most)
+            yield from self.service(step.service, most)
 
-    def _service(self, service: Service, most: int) -> Iterator[list[str]]:
+    def service(self, service: Service, most: int) -> Iterator[list[str]]:
         yield [f"meta l4proto {service.protocol:d}"]
-        for selector, ranges in (("th sport", service.source_ports), ("th dport", service.dest_ports)):
+        dest = "ct original proto-dst" if self.as_sent else "th dport"
+        for selector, ranges in (("th sport", service.source_ports), (dest, service.dest_ports)):
             if ranges:
                 yield self._one_of(selector, [Span(_PORTS, *ends) for ends in ranges], most)
         # nft's words 'icmp' and 'icmpv6' would add a condition on the IP version, which a step lacks.

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from kvorum.firewall import edits, stored
+from kvorum.firewall.chains import rule_steps
 from kvorum.firewall.document import Level, Part
-from kvorum.firewall.model import CLUSTER_FILE, LOCAL_NETWORK, MANAGEMENT, Span
+from kvorum.firewall.model import CLUSTER_FILE, LOCAL_NETWORK, MANAGEMENT, TCP, UDP, Action, Direction, Span
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
 from kvorum.firewall.stored import CLUSTER, Target
 from kvorum.guests import firewall
 from kvorum.guests.config.document import Document
+from kvorum.network.vnets import forwards
 from kvorum.store import Edit, openings
 from kvorum.store.openings import Kind
 
@@ -98,9 +100,55 @@ def _remove_member(edit: Edit, cidr: str) -> None:
     edit.update(CLUSTER_FILE, edits.replaced(document, edits.member_lines(document, MANAGEMENT, cidr)))
 
 
+def keep_forwards_open(edit: Edit) -> None:
+    """Accept each forward's ports before the ``IN`` rules that name them. Those used to spare a forward."""
+    hosts = [Target(Level.HOST, node) for node in edit.store.names("nodes")]
+    for forward in forwards.parse(edit.text(forwards.FILE)):
+        for target in (*hosts, CLUSTER):
+            if (pos := _first_blocking(edit, target, forward)) is not None:
+                document = target.document(edit.text)
+                edit.write(target.path, document.inserted(document.rules("")[pos], _exception(forward.id)))
+                openings.record(edit, FORWARD, forward.id)
+
+
+def _first_blocking(edit: Edit, target: Target, forward: forwards.Forward) -> int | None:
+    """Returns the position of a file's first ``IN`` rule that stops any client of a forward by its port."""
+    own = target.resolved(edit.text)
+    for step in rule_steps("", own.rules, Direction.IN, stored.cluster(edit.text), {}):
+        service = step.service
+        if step.action is Action.ACCEPT or step.source or service is None:
+            continue
+        protocol = {TCP: "tcp", UDP: "udp"}.get(service.protocol, "")
+        if any(forward.meets(protocol, range(low, high + 1)) for low, high in service.dest_ports):
+            return step.origin.pos
+    return None
+
+
+def _exception(id: str) -> str:
+    """Returns the rule that keeps the forward with an id such as ``tcp-8080`` open."""
+    protocol, _, ports = id.partition("-")
+    return f"IN ACCEPT -p {protocol} -dport {ports.replace('-', ':')} # keeps the forward open"
+
+
+def _files_with_exception(edit: Edit, id: str) -> list[str]:
+    targets = (CLUSTER, *(Target(Level.HOST, node) for node in edit.store.names("nodes")))
+    return [each.path for each in targets if _exception(id) in edit.text(each.path).splitlines()]
+
+
+def _forward(edit: Edit, id: str) -> str | None:
+    return f"forward {id} (IN ACCEPT)" if _files_with_exception(edit, id) else None
+
+
+def _remove_exception(edit: Edit, id: str) -> None:
+    for path in _files_with_exception(edit, id):
+        lines = edit.text(path).splitlines(keepends=True)
+        edit.update(path, "".join(line for line in lines if line.rstrip("\r\n") != _exception(id)))
+
+
 CARD = Kind(openings.CARD, ("firewall", "nodes"), _card, _filter_card)
 GUESTS = Kind("guests", ("firewall",), _guests, _filter_guests)
 NODE = Kind(openings.NODE, ("firewall", "nodes"), _node, _filter_node)
 ALIAS = Kind("local-network", ("firewall",), _alias, _remove_alias)
 MEMBER = Kind("management", ("firewall",), _member, _remove_member)
-KINDS = (CARD, GUESTS, NODE, ALIAS, MEMBER)
+FORWARD = Kind("forward", ("firewall", "nodes"), _forward, _remove_exception)
+KINDS = (CARD, GUESTS, NODE, ALIAS, MEMBER, FORWARD)

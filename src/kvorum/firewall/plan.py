@@ -12,7 +12,15 @@ from dataclasses import dataclass, field
 from kvorum.container.lxc.cards import port as container_port
 from kvorum.core.memo import MemoEach
 from kvorum.firewall import nft
-from kvorum.firewall.chains import Card, Needs, card_chains, check_count, node_chains
+from kvorum.firewall.chains import (
+    Card,
+    Needs,
+    card_chains,
+    check_count,
+    forward_chains,
+    forwarded_services,
+    node_chains,
+)
 from kvorum.firewall.last_good import Files
 from kvorum.firewall.model import (
     MAX_GUEST_RULES,
@@ -110,9 +118,12 @@ class Compiler:
 
 
 def _compile_node(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> Plan:
-    chains = node_chains(cluster, host, needs)
-    tables = {nft.NODE_TABLE: nft.node_table(chains, cluster.options.log_ratelimit)} if chains else {}
-    return Plan(tables, logs=_logs(chains))
+    if not (chains := node_chains(cluster, host, needs)):
+        return Plan()
+    limit = cluster.options.log_ratelimit
+    table = nft.node_table(chains, limit)
+    nft.add_forwards(table, forward_chains(cluster, host, needs), forwarded_services(needs.forwards), limit)
+    return Plan({nft.NODE_TABLE: table}, logs=_logs(chains))
 
 
 def _compile_card(name: str, files: Files, card: Card, rules: int) -> Part:

@@ -37,6 +37,8 @@ class Why(enum.StrEnum):
     """A storage, a fence device, the QDevice, a login server, or a name server that finds them."""
     NETWORK = "network"
     """VXLAN between a vnet's peers, and DHCP, DNS and ping on its gateway."""
+    FORWARDED = "forwarded"
+    """A port forward that no incoming rule blocks."""
     ACME = "acme"
     LOOPBACK = "loopback"
     CONTROL = "control"

@@ -8,17 +8,18 @@ from dataclasses import dataclass, replace
 
 from kvorum.core.errors import KvorumError
 from kvorum.firewall import vnet_sets
-from kvorum.firewall.chains import Gateway, Tunnel
-from kvorum.firewall.model import Span
+from kvorum.firewall.chains import Forwarded, Gateway, Tunnel
+from kvorum.firewall.model import TCP, UDP, Span
 from kvorum.firewall.steps import single
 from kvorum.firewall.values import merged
 from kvorum.network.links.filter import Port
-from kvorum.network.vnets import config, ipam, stored
+from kvorum.network.vnets import config, forwards, ipam, stored
+from kvorum.network.vnets.forwards import Forward
 from kvorum.network.vnets.ipam import Leases
 from kvorum.network.vnets.model import Networks
 from kvorum.store import Store
 
-FILES = (config.RUNNING, ipam.FILE)
+FILES = (config.RUNNING, ipam.FILE, forwards.FILE)
 
 
 @dataclass(frozen=True, slots=True)
@@ -42,6 +43,16 @@ class Known:
     def ipset(self, name: str) -> vnet_sets.Contents | None:
         """See ``vnet_sets.Lookup``."""
         return vnet_sets.find(self.networks, self.leases, name)
+
+    def forwarded(self, forward: Forward) -> Forwarded | None:
+        """Returns where a forward leads, or None if the nodes don't translate its ports."""
+        target = forward.target(self.networks, self.leases) if self.leases else None
+        if target is None or forward.refusal(self.networks):
+            return None
+        guest_ports = range(forward.to_port, forward.to_port + forward.count)
+        return Forwarded(
+            TCP if forward.protocol == "tcp" else UDP, forward.ports, target[1].address, guest_ports
+        )
 
     def with_leases(self, port: Port) -> Port:
         """Returns a card whose ``addresses`` include those that it has in its network."""

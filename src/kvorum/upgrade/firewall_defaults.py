@@ -88,7 +88,7 @@ def _is_switched_on(edit: Edit, vmid: str) -> bool:
 def _keep_cluster(edit: Edit) -> None:
     """Guests needed the cluster's confirmed ``enable: 1``, and ``local_network`` was a whole subnet."""
     from kvorum.firewall import stored
-    from kvorum.firewall.openings import GUESTS, UNCONFIRMED, set_options
+    from kvorum.firewall.openings import GUESTS, UNCONFIRMED, keep_forwards_open, set_options
     from kvorum.firewall.parse import parse_cluster
     from kvorum.guests import firewall
 
@@ -97,6 +97,8 @@ def _keep_cluster(edit: Edit) -> None:
     edit.update(DEFAULTS_FILE, OLD_DEFAULTS)
     if stored.filters_nodes(edit.text):
         _keep_local_network(edit)
+        if not defaults:  # later rules are meant to block
+            keep_forwards_open(edit)
         return
     cluster = parse_cluster(edit.text(CLUSTER_FILE))
     is_being_confirmed = cluster.options.enable and defaults and not edit.text(stored.CONSENT_FILE)

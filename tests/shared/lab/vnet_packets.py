@@ -24,10 +24,13 @@ from pathlib import Path
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.own_interfaces import PASSING_LABEL
-from kvorum.firewall import connections, nft
-from kvorum.firewall.chains import Card, card_chains
+from kvorum.firewall import connections, nft, vnets
+from kvorum.firewall.chains import Card, Needs, card_chains, forward_chains
 from kvorum.firewall.kernel import run_nft
 from kvorum.firewall.last_good import Chooser, Texts
+from kvorum.firewall.model import TCP, UDP, Action
+from kvorum.firewall.plan import Compiler
+from kvorum.firewall.steps import Packet, single
 from kvorum.network import kernel
 from kvorum.network.links import tap, vlan
 from kvorum.network.links.nic import Nic
@@ -405,6 +408,75 @@ def forwards(folder: Path, bridges: str) -> None:
         site.load()
         flow.sendto(b"x", (MOVING, 53))
         assert not arrives(receivers[101], BLOCKED_S)
+
+
+def forward_rules(folder: Path, bridges: str) -> None:
+    """A rule of the nodes' firewall acts alike on each path of a forward, and as its explanation says."""
+    site = Site(folder, filters_bridges=bridges == "filtered")
+    site.apply(private("lab", 0, f"kvorum-address {MOVING}"))
+    router, guest = site.router, site.guest("n2", 101, "lab", "10.7.0.101")
+    site.forwards = [Forward("tcp", 8080, 101, 80), Forward("udp", 8080, 101, 80)]
+    site.load()
+    known = vnets.Known(site.networks, Leases(tuple(site.leases)))
+    nodes = tuple(single(ip_address(each)) for each in site.tunnels.values())
+    needs = Needs(
+        peers=nodes,
+        tunnels=vnets.tunnels(site.networks, "n1", nodes),
+        forwards=tuple(filter(None, map(known.forwarded, site.forwards))),
+    )
+    paths, source_ports = ("198.18.10.1", "198.18.10.2", MOVING), itertools.count(20000)
+
+    def load(rules: str, gateways_own: str = "", unfiltered: str = "") -> dict:
+        relays = () if unfiltered else nodes
+        for name in ("n2", "n1"):
+            own = "[OPTIONS]\nenable: 0\n" if name == unfiltered else gateways_own * (name == "n1")
+            files = Chooser().choose(Texts(f"[OPTIONS]\nenable: 1\n{rules}\n", own), None, None)
+            tables = Compiler().plan(files, replace(needs, relays=relays), []).tables()
+            site.nodes[name].enter()
+            run_nft("--file", "-", script="\n".join([*nft.removal(nft.NODE_TABLE), nft.script({}, tables)]))
+        return forward_chains(files.cluster, files.host, needs)
+
+    def check(client: str, address: str, protocol: int, passes: bool, rules: str) -> None:
+        type = socket.SOCK_STREAM if protocol == TCP else socket.SOCK_DGRAM
+        with guest.listen(80, type) as server, router.open(type) as sender:
+            sender.bind((client, next(source_ports)))
+            sender.settimeout(PASSES_S if passes else BLOCKED_S)
+            has_passed = sender.connect_ex((address, 8080)) == 0
+            if protocol == UDP:
+                sender.send(b"x")
+                has_passed = arrives(server, PASSES_S if passes else BLOCKED_S)
+        assert has_passed == passes, f"{client} to {address}, protocol {protocol}, with {rules!r}"
+
+    both, tcp, to_guest = (ROUTER, OUTSIDE), "-p tcp -dport 8080", "-dest 10.7.0.101 -p tcp -dport 80"
+    for rules, protocol, admitted in (
+        ("", TCP, both),
+        ("[RULES]\nIN DROP -i eth0\nIN REJECT", TCP, both),
+        ("[RULES]\nIN DROP -p tcp -dport 80\nFORWARD DROP -dest 198.18.0.0/16", TCP, both),
+        (f"[RULES]\nIN DROP {tcp}", TCP, ()),
+        (f"[RULES]\nIN DROP {tcp}", UDP, both),
+        (f"[RULES]\nIN REJECT {tcp}", TCP, ()),
+        ("[RULES]\nIN DROP -p udp -dport 1,3,5,7,9,8000:8100", UDP, ()),
+        (f"[RULES]\nIN DROP -source {OUTSIDE}", TCP, (ROUTER,)),
+        (f"[IPSET blacklist]\n{OUTSIDE}", TCP, (ROUTER,)),
+        (f"[RULES]\nIN ACCEPT -source {OUTSIDE} {tcp}\nIN DROP {tcp}", TCP, (OUTSIDE,)),
+        (f"[RULES]\nFORWARD DROP {tcp}", TCP, ()),
+        (f"[RULES]\nIN ACCEPT {tcp}\nFORWARD DROP -p tcp -dport 80", TCP, ()),
+        (f"[RULES]\nFORWARD DROP -source {OUTSIDE} -dest 10.7.0.101", UDP, (ROUTER,)),
+        (f"policy_forward: DROP\n[RULES]\nFORWARD ACCEPT -source {OUTSIDE} {to_guest}", TCP, (OUTSIDE,)),
+    ):
+        if bridges == "filtered" and "policy_forward" in rules:
+            continue  # the guest's node then filters the bridged frames too, as the manual says
+        chains = load(rules)
+        for client, address in itertools.product(both, paths):
+            check(client, address, protocol, client in admitted, rules)
+            packet = Packet(4, protocol, ip_address(client), ip_address(address), 1, 8080, iface="eth0")
+            actions = {chain.explain(packet).step.action for chain in chains.values()}
+            assert (actions <= {Action.ACCEPT}) == (client in admitted), f"the explanation of {rules!r}"
+    limit = f"[RULES]\nIN ACCEPT -source {OUTSIDE} {tcp}\nIN DROP {tcp}"
+    for arguments in (("", limit), (limit, "", "n2")):  # a node without the rules is no way around them
+        load(*arguments)
+        for address in paths:
+            check(ROUTER, address, TCP, False, str(arguments))
 
 
 def hairpin(folder: Path) -> None:

@@ -92,7 +92,7 @@ def test_a_range_reaches_cards_without_settings_on_a_small_link(site: Site) -> N
     site.sh(
         "n1", f"pvesh create /cluster/firewall/rules {rule}; pvesh set /cluster/firewall/options --enable 1"
     )
-    site.until(gateway, "nft list table inet kvorum | grep -q 10.77.1.60")
+    site.until(gateway, "nft list table inet kvorum | grep -q host-forwarded-FORWARD")
     for host in NODES:
         for port, action in ((ECHO, "DROP"), (51413, "ACCEPT")):
             assert site.sh(host, f"pve-firewall simulate --source 198.18.10.254 --dport {port}").endswith(

@@ -16,6 +16,8 @@ from lab_cluster import SCRIPTS
         "isolation:filtered",
         "forwards:plain",
         "forwards:filtered",
+        "forward_rules:plain",
+        "forward_rules:filtered",
         "zones",
         "labels",
         "hairpin",

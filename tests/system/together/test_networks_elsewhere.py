@@ -18,7 +18,7 @@ from kvorum.core.errors import ParameterError
 from kvorum.firewall.isolated import Isolation
 from kvorum.firewall.loader import Loader
 from kvorum.firewall.methods import in_force
-from kvorum.interface import Context
+from kvorum.interface import Context, Identity
 from kvorum.network.vnets import stored
 
 NETWORKS, FIREWALL = "/kvorum/cluster/networks", "/nodes/n1/qemu/100/firewall"
@@ -64,7 +64,8 @@ async def test_the_command_follows_a_packet_through_private_networks(
         await action("vm100", "vm103")
 
     for rule in (
-        {"type": "in", "action": "DROP", "proto": "tcp", "dport": "8080:8081"},
+        {"type": "in", "action": "DROP", "proto": "tcp", "dport": "8081"},
+        {"type": "in", "action": "DROP", "source": "203.0.113.67"},
         {"type": "forward", "action": "DROP", "source": "203.0.113.66"},
     ):
         await cluster.call("POST", "/cluster/firewall/rules", {**rule, "enable": 1})
@@ -76,6 +77,7 @@ async def test_the_command_follows_a_packet_through_private_networks(
         assert "IN of vm100" in text
         assert await action("outside", "host", "8081", source="203.0.113.9") == "DROP"
         assert await action("outside", "host", "8080", source="203.0.113.66") == "DROP"
+        assert await action("outside", "host", "8080", source="203.0.113.67") == "DROP"
     monkeypatch.setattr(in_force, "_isolation", partial(with_addresses, in_force._isolation))
     for dest in ADDRESSES.values():  # also the other nodes' addresses have the forward
         assert await action("vm100", "host", "8080", dest=dest) == "ACCEPT"
@@ -85,6 +87,40 @@ async def test_the_command_follows_a_packet_through_private_networks(
     await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"net0": "virtio,bridge=lab,firewall=1"})
     await cluster.call("PUT", f"{FIREWALL}/options", {"enable": 1})
     assert await action("outside", "host", "8080", source="203.0.113.9") == "DROP"
+
+
+async def test_each_change_and_the_list_name_the_rule_that_blocks_a_forward(three_nodes: ThreeNodes) -> None:
+    cluster, call, forwards = three_nodes, three_nodes.call, "/kvorum/cluster/forwards"
+    await call("POST", NETWORKS, {"name": "lab"})
+    await cluster.create(100, net0="virtio,bridge=lab")
+    await call("PUT", "/cluster/firewall/options", {"enable": 1})
+
+    async def warned(verb: str, path: str, **values: object) -> list[str]:
+        said: list[str] = []
+        await cluster.answer(Identity("root@pam"), verb, path, values, warnings=said)
+        return [each.cause["values"]["reason"] for each in said]
+
+    async def listed() -> list[str]:
+        return [
+            row["blocked-cause"]["values"]["why"] for row in await call("GET", forwards) if "blocked" in row
+        ]
+
+    rules, drop = "/cluster/firewall/rules", {"type": "in", "action": "DROP", "enable": 1}
+    assert await warned("POST", forwards, port=8080, vmid=100) == []
+    assert (
+        await warned("POST", rules, **drop) == await warned("POST", rules, **drop, source="203.0.113.6") == []
+    )
+    assert await warned("POST", rules, **drop, proto="tcp", dport="8080,9005") == ["rule 0 of the cluster"]
+    preview = await call("GET", "/kvorum/cluster/forward-preview", {"port": "9000-9010", "vmid": 100})
+    assert "TCP ports 9000 to 9010 by rule 0 of the cluster" in preview["warnings"][0]
+    assert await warned("POST", forwards, port="9000-9010", vmid=100) == ["rule 0 of the cluster"]
+    assert await listed() == ["cluster-rule"] * 2
+    assert await warned("POST", rules, **drop | {"action": "ACCEPT"}, source="192.0.2.0/24") == []
+    assert await listed() == [], "some clients pass"
+    own = await warned("POST", "/nodes/n2/firewall/rules", **drop, proto="tcp", dport="8080")
+    assert own == ["rule 0 of node n2"]
+    assert await warned("PUT", f"{FIREWALL}/options", enable=1) == ["the policy of guest 100"]
+    assert await listed() == ["host-rule", "guest-policy"]
 
 
 async def test_rules_name_the_networks_sets_that_their_author_may_see(three_nodes: ThreeNodes) -> None:

@@ -231,8 +231,8 @@ ISOLATION = Isolation(
         ("n1", "203.0.113.9", "", 8080, ("10.77.0.100:80", "", "203.0.113.9")),
         ("n1", "203.0.113.9", "192.0.2.1", 9005, ("10.77.0.100:9005", "", "203.0.113.9")),
         ("n1", "10.77.0.100", "", 8080, ("10.77.0.100:80", "", "10.77.0.1")),
-        ("n2", "203.0.113.9", "", 8080, ("192.0.2.1:8080", "n1", "192.0.2.2")),
-        ("n2", "10.77.0.101", "", 8080, (None, "n1", "10.77.0.1")),
+        ("n2", "203.0.113.9", "", 8080, ("10.77.0.100:80", "n1", "192.0.2.2")),
+        ("n2", "10.77.0.101", "", 8080, (False, "n1", "10.77.0.1")),
         ("n1", "203.0.113.9", "192.0.2.2", 8080, None),
         ("n1", "2001:db8::1", "", 8080, None),
         ("n1", "203.0.113.9", "", 9010, None),
@@ -249,7 +249,7 @@ def test_the_explanation_follows_a_forward(node: str, source: str, dest: str, po
     found = replace(ISOLATION, forwards=forwards, reports=reports).forwarded(
         node, between(source, dest, port)
     )
-    here = found and found.here and f"{found.here.dest}:{found.here.dest_port}"
+    here = found and found.passes_node and f"{found.routed.dest}:{found.routed.dest_port}"
     assert (found and (here, found.gateway, str(found.sender))) == way
 
 

@@ -20,6 +20,7 @@ from kvorum.corosync.configuration import new_cluster
 from kvorum.firewall import needs, stored
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.loader import Loader
+from kvorum.firewall.openings import FORWARD
 from kvorum.firewall.plan import ports_of
 from kvorum.guests import firewall
 from kvorum.guests.vm_config import VmConfig
@@ -229,3 +230,16 @@ def test_only_an_old_backup_gets_its_unfiltered_cards_written_out(rules: str) ->
         rules,
         {"net0": "virtio,firewall=0"} if is_on else {},
     )
+
+
+async def test_a_forward_stays_open_behind_a_rule_that_used_to_spare_it(cluster: Cluster) -> None:
+    rules = "[RULES]\nIN DROP -source 192.0.2.6\nIN DROP -p tcp -dport 8000:8090\nIN DROP\n"
+    forwards = "".join(f"forward: {id}\n\tguest 100\n\n" for id in ("tcp-8080", "udp-8080", "tcp-9000"))
+    files = {**IN_FORCE, DC: ON + rules, "sdn/forwards.cfg": forwards}
+    await cluster.upgraded(files, release="0.6.0")
+    exception = "IN ACCEPT -p tcp -dport 8080 # keeps the forward open\n"
+    assert cluster.text(DC) == ON + rules.replace("IN DROP -p", f"{exception}IN DROP -p")
+    assert cluster.text("openings") == "forward:tcp-8080\n"
+    await edit_files(cluster.store, lambda edit: FORWARD.close(edit, "tcp-8080"), who="root@pam")
+    await cluster.upgrade.migrate_store()
+    assert cluster.text(DC) == ON + rules

@@ -27,7 +27,12 @@ export const useNetworks = ({ polled = false, enabled = true } = {}) =>
   });
 
 export const useForwards = () =>
-  useLive(["networks", "forwards"], FORWARDS, [...NETWORK, on.time], { missing: NONE });
+  useLive(
+    ["networks", "forwards"],
+    FORWARDS,
+    [...NETWORK, on.file("firewall/"), on.file("nodes/"), on.time],
+    { missing: NONE },
+  );
 
 export type Reach = Row<"/kvorum/cluster/guest-addresses">;
 

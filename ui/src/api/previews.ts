@@ -1,7 +1,7 @@
 /** Asks the server which warnings a change would cause. A dialog passes the answer to its attempt's `ask`. */
 
 import type { Guest } from "../tree/model";
-import { call } from "./client";
+import { call, type Parameters } from "./client";
 import type { Settings } from "./guest";
 import { needsUser, readWarnings, type Warned, type Warning } from "./warnings";
 
@@ -25,3 +25,6 @@ export const previewResource = (sid: string, isStarted: boolean) =>
 /** Without `nodes`, no node keeps the storage. */
 export const previewStorage = (storage: string, change: { nodes?: string | undefined }) =>
   warningsOf(call("POST", "/kvorum/cluster/ha/preview-storage", { storage, ...change }));
+
+export const previewForward = (settings: Parameters) =>
+  warningsOf(call("GET", "/kvorum/cluster/forward-preview", settings));

@@ -230,9 +230,9 @@ export const deFirewall: FirewallText = {
       iface: "Schnittstelle",
     },
     forwarded: (vmid, port) =>
-      `Der Port wird an Port ${port} von Gast ${vmid} weitergeleitet. Die eingehenden Regeln des Knotens gelten dafür nicht.`,
+      `Der Port wird an Port ${port} von Gast ${vmid} weitergeleitet. Eingehende Regeln gelten, wenn sie den Port oder eine Quelle nennen.`,
     decidesNext: (gateway) =>
-      `Die ${gateway ? `Forward-Regeln von ${gateway} und die ` : ""}Regeln des Gasts können die Verbindung noch sperren.`,
+      `Die ${gateway ? `Regeln von ${gateway} und die ` : ""}Regeln des Gasts können die Verbindung noch sperren.`,
     notEnforced: "So steht es in den Regeln, aber sie sind auf dem Knoten gerade nicht aktiv.",
   },
   lineOf: {
@@ -257,6 +257,7 @@ export const deFirewall: FirewallText = {
     server:
       "ein Knoten erreicht immer seine Storages, Nameserver, Anmeldeserver, Fence-Geräte und das QDevice",
     network: "ein Netzwerk für Gäste bekommt immer VXLAN sowie DHCP, DNS und Ping an seinem Gateway",
+    forwarded: "keine Regel sperrt die Portweiterleitung",
     acme: "ein Zertifikat wird gerade bestellt",
     loopback: "Verkehr innerhalb des Knotens",
     control: "das Netz braucht solche Pakete",

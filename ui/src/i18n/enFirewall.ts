@@ -212,9 +212,9 @@ export const enFirewall = {
       iface: "interface",
     },
     forwarded: (vmid: number, port: number) =>
-      `The port is forwarded to port ${port} of guest ${vmid}. The node's incoming rules don't apply to it.`,
+      `The port is forwarded to port ${port} of guest ${vmid}. Incoming rules apply if they name the port or a source.`,
     decidesNext: (gateway: string | undefined) =>
-      `${gateway ? `The forward rules of ${gateway} and the` : "The"} guest's own rules can still stop it.`,
+      `${gateway ? `The rules of ${gateway} and the` : "The"} guest's own rules can still stop it.`,
     notEnforced: "That is what the rules say, but they are not in force on the node now.",
   },
   lineOf: {
@@ -239,6 +239,7 @@ export const enFirewall = {
     joining: "a node must be able to join",
     server: "a node always reaches its storages, name servers, login servers, fence devices and QDevice",
     network: "a guests' network always gets VXLAN, and DHCP, DNS and ping on its gateway",
+    forwarded: "no rule blocks the port forward",
     acme: "a certificate is being ordered",
     loopback: "traffic within the node",
     control: "the network needs such packets",

@@ -1,9 +1,11 @@
 /** The dialogs that create or change a private network, and add a port forward. */
 
 import { addForward, changeNetwork, createNetwork, useNetworks, type Network } from "../api/networks";
+import { previewForward } from "../api/previews";
 import { useNetworksText } from "../i18n/networks";
 import { useText } from "../i18n/text";
 import { toOptions, type Option } from "../shell/fields";
+import type { Ask } from "../shell/form";
 import { FormDialog } from "../shell/FormDialog";
 import type { Values } from "../shell/values";
 import { changesOf, creationOf, formOf, forwardOf, isRange } from "./model";
@@ -60,10 +62,12 @@ export function ForwardDialog({ network, guests, asksAddress, onClose }: Forward
   const t = useText();
   const n = useNetworksText();
   const networks = useNetworks().data ?? [];
-  const save = async ({ address = "", ...values }: Values) => {
+  const save = async ({ address = "", ...values }: Values, ask: Ask) => {
+    const forward = forwardOf(values, network, networks);
+    ask(await previewForward(forward));
     // The address comes first, because this step can be repeated after a refused port.
     if (address.trim() !== "") await changeNetwork(network, { address: address.trim() });
-    await addForward(forwardOf(values, network, networks));
+    await addForward(forward);
   };
   return (
     <FormDialog

@@ -10,6 +10,7 @@ import { SortedTable } from "../shell/SortedTable";
 import { wide } from "../shell/Table";
 import { GuestIcon } from "../tree/icons";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
+import { Blocked } from "./Blocked";
 import { dnsNameOf, portOf } from "./model";
 
 /** A longer list of guests is folded at first, so that the next network stays in sight. */
@@ -122,6 +123,7 @@ export function ForwardTable({ forwards, guests, refused, onRemove }: ForwardsPr
               {!forward.trouble &&
                 (forward.reach ? <span className="kv-mono">{reachOf(forward)}</span> : n.anyNode)}
               <Fault text={forward.trouble} />
+              <Blocked forward={forward} />
             </td>
             <td className="kv-forward-target">
               <GuestLink vmid={forward.vmid} guests={guests} />,{" "}

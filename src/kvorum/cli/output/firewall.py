@@ -28,6 +28,7 @@ _REASONS = {
     "private-closed": "a private network reaches no other private network, and only the "
     "private addresses that it allows",
     "private-no-way-out": "the private network has no way out",
+    "forwarded": "no rule blocks the forward",
     "private-inbound": "only its own guests, its gateway's node and port forwards reach a private network",
     "private-source": "the sender's address is not one of its private network",
     "private-ipv6": "IPv6 neither leaves nor enters a private network",
@@ -57,9 +58,7 @@ def decision(answer: Mapping[str, Any]) -> str:
         text += "; but the rules are not in force there"
     if forward := answer.get("forward"):
         place = f"{forward['address']}:{forward['port']}"
-        text += (
-            f"; the port is forwarded to guest {forward['vmid']} at {place}, so no IN rule of the node counts"
-        )
+        text += f"; the port is forwarded to guest {forward['vmid']} at {place}"
     return text
 
 

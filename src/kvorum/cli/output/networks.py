@@ -26,7 +26,8 @@ def forwards(value: Any, presentation: Presentation) -> str:
         [_port(row), row.get("reach", "-"), str(row["vmid"]), row.get("network", "-"), _target(row)]
         for row in value
     ]
-    return columns([["Port", "Address", "Guest", "Network", "Target"], *rows])
+    blocked = "".join(f"WARN: {row['blocked']}\n" for row in value if "blocked" in row)
+    return columns([["Port", "Address", "Guest", "Network", "Target"], *rows]) + blocked
 
 
 def forward_added(value: Any, presentation: Presentation) -> str:

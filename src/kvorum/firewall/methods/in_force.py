@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import ipaddress
 from collections.abc import Awaitable, Callable
+from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Any, Literal, NotRequired, TypedDict, cast
 
@@ -14,7 +15,7 @@ from kvorum.cluster.votes.current import configuration_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.firewall import isolated, nft, packet_log, stored, values, vnets
-from kvorum.firewall.chains import card_chains, node_chains
+from kvorum.firewall.chains import card_chains, forward_chains, node_chains
 from kvorum.firewall.document import Level
 from kvorum.firewall.large_files import in_worker, queue
 from kvorum.firewall.model import CLUSTER_FILE, ICMP, ICMPV6, PORT_PROTOCOLS, Direction
@@ -52,7 +53,7 @@ Reason = Literal[
     "radv", "cluster", "joining", "server", "acme", "loopback", "control", "established", "malformed",
     "synflood", "off-cluster", "off-node", "off-guest", "off-card", "no-rules", "network", "private-node",
     "private-closed", "private-no-way-out", "private-inbound", "private-source", "private-ipv6",
-    "vxlan-peers",
+    "vxlan-peers", "forwarded",
 ]  # fmt: skip
 Way = Literal["in", "out", "forward"]
 NodeState = Literal["off", "running", "stopped", "failed", "unavailable"]
@@ -327,8 +328,8 @@ async def explain_node(ctx: Context, p: Question) -> FirewallAnswer:
 
     The isolation of private networks counts too. 'address' is the node's own in the one that is asked about.
 
-    If a port forward takes the connection, the node's rules for the direction 'forward' decide instead of
-    those for 'in'. 'forward' then names the guest whose rules decide next, and the 'source' that it sees.
+    If a port forward takes the connection, the node's rules for 'in' and 'forward' decide, but not the policy
+    for 'in'. 'forward' then names the guest whose rules decide next, and the 'source' that it sees.
     If the 'gateway-node' is another node, its rules come first. It sees the 'gateway-source'.
     If 'dest' is another node's address, and a forward takes the connection there, ask that 'forwarding-node'.
     """
@@ -336,7 +337,7 @@ async def explain_node(ctx: Context, p: Question) -> FirewallAnswer:
     state = _isolation(ctx)
     may_be_for_node = direction is Direction.IN or (direction is Direction.OUT and packet.dest)
     if may_be_for_node and (way := state.forwarded(node, packet)):
-        return await _by_forward(ctx, direction, way)
+        return await _by_forward(ctx, direction, packet, way)
     answer = await _by_node_rules(ctx, direction, packet)
     if own := state.gateway_towards(node, packet.dest if direction is Direction.OUT else packet.source):
         answer["address"] = str(own)
@@ -349,9 +350,16 @@ def _may_see_forwards(ctx: Context) -> bool:
     return ctx.allowed("/sdn/zones", "SDN.Audit")
 
 
-async def _by_forward(ctx: Context, direction: Direction, way: isolated.Way) -> FirewallAnswer:
-    chain = Direction.FORWARD if direction is Direction.IN else direction
-    answer = await _by_node_rules(ctx, chain, way.here) if way.here else _unfiltered("no-rules")
+async def _by_forward(
+    ctx: Context, direction: Direction, packet: Packet, way: isolated.Way
+) -> FirewallAnswer:
+    if not way.passes_node:
+        answer = _unfiltered("no-rules")
+    elif direction is Direction.IN:
+        answer = await _by_forward_rules(ctx, packet)
+    else:  # the node has translated its own packet before the rules see it
+        sent = replace(packet, dest=way.next_hop) if way.gateway else way.routed
+        answer = await _by_node_rules(ctx, direction, sent)
     if not (ctx.allowed(f"/vms/{way.vmid}", "VM.Audit") or _may_see_forwards(ctx)):
         return answer
     row: FirewallForward = {
@@ -366,6 +374,21 @@ async def _by_forward(ctx: Context, direction: Direction, way: isolated.Way) -> 
     if way.gateway and way.routed.source:
         row["gateway-source"] = str(way.routed.source)
     return {**answer, "forward": row}
+
+
+async def _by_forward_rules(ctx: Context, packet: Packet) -> FirewallAnswer:
+    """Returns the first of the node's chains' answers that stops a forward's packet, or else the last one."""
+    loader = _loader(ctx)
+    await loader.sync()
+    if (files := loader.files) is None or not files.cluster.options.enable:
+        return _unfiltered("off-cluster")
+    answer = _unfiltered("no-rules" if files.host.options.enable else "off-node")
+    for chain in (await in_worker(lambda: forward_chains(files.cluster, files.host, loader.needs))).values():
+        earlier, answer = answer, await _answer(ctx, chain, packet, loader.enforces(None))
+        if answer["action"] != "ACCEPT":
+            break
+        answer["depends-on"] = sorted({*earlier["depends-on"], *answer["depends-on"]})
+    return answer
 
 
 async def _by_node_rules(ctx: Context, direction: Direction, packet: Packet) -> FirewallAnswer:

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.core.error_codes import Cause, CodedWarning, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.firewall import needs
 from kvorum.guests import addresses
@@ -33,6 +34,7 @@ from kvorum.sdn.methods.types import ALLOCATE, Name, Port, Ports, may_see
 from kvorum.store import Edit, Store, edit_files
 
 _PATH = "/kvorum/cluster/forwards"
+_MAY_ADD = AllOf((ALLOCATE, Privilege("/vms/{vmid}", "VM.Config.Network")))
 
 
 class Named(Parameters):
@@ -60,34 +62,70 @@ ForwardRow = TypedDict(
         "address": NotRequired[str],
         "reach": NotRequired[str],
         "trouble": NotRequired[str],
+        "blocked": NotRequired[str],
+        "blocked-cause": NotRequired[Cause],
     },
 )
 
 
-@method("GET", _PATH, permission=LoggedIn(), commands=(Command("pvecm forward list", output="forwards"),))
+@method(
+    "GET",
+    _PATH,
+    permission=LoggedIn(),
+    protected=True,
+    commands=(Command("pvecm forward list", output="forwards"),),
+)
 async def list_forwards(ctx: Context, p: NoParameters) -> list[ForwardRow]:
     """List the port forwards to the guests that you may see.
 
     'address' is the guest's. 'reach' is the best one for clients: the network's own, or its gateway's node's.
-    A range goes from 'port' to 'last-port'.
+    A range goes from 'port' to 'last-port'. 'blocked' names the firewall's rule that stops all clients.
     """
-    return forward_rows(ctx)
+    found = _visible(ctx)
+    warnings, rows = await _blocked(ctx, found), _rows(ctx.store, found)
+    for forward, row in zip(found, rows, strict=True):
+        if warning := warnings.get(forward):
+            row["blocked"], row["blocked-cause"] = str(warning), warning.cause
+    return rows
+
+
+async def _blocked(ctx: Context, found: Sequence[Forward]) -> dict[Forward, CodedWarning]:
+    if not found:
+        return {}
+    from kvorum.firewall.blocked import blocks  # lazy: pveproxy does not need the loader
+
+    return {each: block.warning(each) for each, block in (await blocks(ctx, found)).items()}
+
+
+def _new(p: Creation) -> Forward:
+    try:
+        return forwards.new(p.protocol, values.ports(p.port), p.vmid, p.to_port, p.network or "")
+    except ValueError as error:
+        raise ParameterError({"to-port": str(error)}) from None
+
+
+class ForwardPreview(TypedDict):
+    warnings: list[str]
+    warning_causes: dict[str, Cause]
+
+
+@method("GET", "/kvorum/cluster/forward-preview", permission=_MAY_ADD, protected=True)
+async def preview_forward(ctx: Context, p: Creation) -> ForwardPreview:
+    """Get the warning for a new port forward that the firewall would block."""
+    warnings = (await _blocked(ctx, [_new(p)])).values()
+    return {"warnings": [*map(str, warnings)], "warning_causes": causes_of(warnings)}
 
 
 @method(
     "POST",
     _PATH,
-    permission=AllOf((ALLOCATE, Privilege("/vms/{vmid}", "VM.Config.Network"))),
+    permission=_MAY_ADD,
     protected=True,
     commands=(Command("pvecm forward add", "port", "vmid", output="new forward"),),
 )
 async def add_forward(ctx: Context, p: Creation) -> ForwardRow:
     """Forward a port or a range of ports of all nodes to a guest in a private network, wherever it runs."""
-    store = ctx.store
-    try:
-        new = forwards.new(p.protocol, values.ports(p.port), p.vmid, p.to_port, p.network or "")
-    except ValueError as error:
-        raise ParameterError({"to-port": str(error)}) from None
+    store, new = ctx.store, _new(p)
     corosync_ports = needs.named(store.node, [Edit(store).text("corosync.conf")], "", "", "").udp_ports
     refusals = [new.refusal(stored.applied(store))]
     refusals += [checks.taken_port(new, store.node, [("udp", port) for port in corosync_ports])]
@@ -126,6 +164,7 @@ async def add_forward(ctx: Context, p: Creation) -> ForwardRow:
     await changes.until_forwarded(ctx)
     with contextlib.suppress(KvorumError, ValueError):  # a faulty configuration has its own problem
         _warn_of_route(ctx, new)
+    ctx.warnings.extend((await _blocked(ctx, [new])).values())
     return _rows(store, [new])[0]
 
 
@@ -172,11 +211,13 @@ async def remove_forward(ctx: Context, p: Named) -> None:
 
 def forward_rows(ctx: Context) -> list[ForwardRow]:
     """Returns the forwards that the caller may see, sorted by port."""
+    return _rows(ctx.store, _visible(ctx))
+
+
+def _visible(ctx: Context) -> list[Forward]:
     is_allowed, sees_all = ctx.rights(), may_see(ctx, "")
     found = sorted(stored.forwards(ctx.store), key=lambda each: (each.port, each.protocol))
-    return _rows(
-        ctx.store, (each for each in found if sees_all or is_allowed(f"/vms/{each.vmid}", "VM.Audit"))
-    )
+    return [each for each in found if sees_all or is_allowed(f"/vms/{each.vmid}", "VM.Audit")]
 
 
 def _rows(store: Store, found: Iterable[Forward]) -> list[ForwardRow]:
