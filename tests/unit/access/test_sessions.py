@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 
+import pyotp
 import pytest
+from access_world import World
 from memory_store import MemoryStore
 
 from kvorum.access import AccessAuthority, Authentication, Credentials, Keys
@@ -123,3 +125,19 @@ def test_a_login_of_root_after_a_logout_survives_a_join(
     new = authentication.issue("root@pam")[0]
     authentication.keep_root_tickets()
     assert authentication.is_former_root_ticket(new, "root@pam")
+
+
+async def test_only_the_browser_that_changes_its_own_login_gets_a_new_ticket(store: MemoryStore) -> None:
+    world, joe, keep = World(store), Identity("joe@pve"), {"kvorum-keep-session": 1}
+    assert (
+        await world.call("PUT", "/access/password", userid=joe.user, password="first secret", **keep) is None
+    )
+    generator = pyotp.TOTP(pyotp.random_base32())
+    totp = {"type": "totp", "totp": generator.provisioning_uri(name="joe"), "value": generator.now()}
+    new = {"userid": joe.user, "password": "second secret", "confirmation-password": "first secret"}
+    own = {"password": "second secret", **keep}
+    changed = await world.call("PUT", "/access/password", joe, **new, **keep)
+    added = await world.call("POST", "/access/tfa/joe@pve", joe, **totp, **own)
+    removed = await world.call("DELETE", f"/access/tfa/joe@pve/{added['id']}", joe, **own)
+    assert {each["username"] for each in (changed, added["kvorum-ticket"], removed)} == {joe.user}
+    assert world.authentication.ticket_user(removed["ticket"]) == joe.user

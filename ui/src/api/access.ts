@@ -1,9 +1,10 @@
 /** The requests for users, groups, roles and permissions. */
 
 import type { Row } from "./answers";
-import type { Parameters } from "./client";
+import { call, type Parameters } from "./client";
 import { callAndRefresh, useLive } from "./live";
 import { userPath } from "./paths";
+import { keepSession, userInCookie } from "./session";
 import { on } from "./topics";
 
 export const ROOT = "root@pam";
@@ -39,7 +40,9 @@ export const changeEntry = (area: Area, id: string, values: Parameters) =>
 export const removeEntry = (area: Area, id: string) => callAndRefresh("DELETE", pathOf(area, id));
 
 export const setPassword = (userid: string, values: Parameters) =>
-  callAndRefresh("PUT", "/access/password", { userid, ...values });
+  userid === userInCookie()
+    ? keepSession((keep) => call("PUT", "/access/password", { userid, ...values, ...keep }))
+    : callAndRefresh("PUT", "/access/password", { userid, ...values });
 export const unlockFactor = (userid: string) =>
   callAndRefresh("PUT", `${userPath("users", userid)}/unlock-tfa`);
 

@@ -1,11 +1,12 @@
 /** The requests for the user's own account. */
 
 import type { Answer, Known } from "./answers";
-import { call, type Verb } from "./client";
+import { call, type Parameters, type Verb } from "./client";
 import { useLive } from "./live";
 import { userPath } from "./paths";
 import { outdate } from "./query";
 import { createKey, type NewKeyOptions } from "./securityKeys";
+import { keepSession, type LoginChange } from "./session";
 import { on } from "./topics";
 
 const QUERY_KEY = "account";
@@ -45,7 +46,7 @@ export async function addGenerator(
   password: string | undefined,
 ): Promise<void> {
   const { uri: totp, value, description } = generator;
-  await change("POST", userPath("tfa", user), { type: "totp", totp, value, description, password });
+  await addFactor(user, { type: "totp", totp, value, description, password });
 }
 
 /** Registers a security key or passkey. The browser prompts the user for it. */
@@ -59,8 +60,13 @@ export async function addSecurityKey(
   const options = JSON.parse(registration.challenge ?? "") as NewKeyOptions;
   const value = await createKey(options);
   const { challenge } = options.publicKey;
-  await change("POST", path, { type: "webauthn", description, challenge, value, password });
+  await addFactor(user, { type: "webauthn", description, challenge, value, password });
 }
+
+const addFactor = (user: string, factor: Parameters) =>
+  changeLogin(
+    async (keep) => (await call("POST", userPath("tfa", user), { ...factor, ...keep }))["kvorum-ticket"],
+  );
 
 /** Creates recovery keys. They are returned only once. */
 export async function makeRecoveryKeys(user: string, password: string | undefined): Promise<string[]> {
@@ -72,12 +78,19 @@ export async function makeRecoveryKeys(user: string, password: string | undefine
 }
 
 export async function removeFactor(user: string, id: string, password: string | undefined): Promise<void> {
-  await change("DELETE", `${userPath("tfa", user)}/${encodeURIComponent(id)}`, { password });
+  const path = `${userPath("tfa", user)}/${encodeURIComponent(id)}` as const;
+  await changeLogin((keep) => call("DELETE", path, { password, ...keep }));
 }
 
 /** Sets a new password for a user in the realm pve. */
 export async function changePassword(user: string, password: string, oldPassword: string): Promise<void> {
-  await change("PUT", "/access/password", { userid: user, password, "confirmation-password": oldPassword });
+  const values = { userid: user, password, "confirmation-password": oldPassword };
+  await changeLogin((keep) => call("PUT", "/access/password", { ...values, ...keep }));
+}
+
+async function changeLogin(send: LoginChange): Promise<void> {
+  await keepSession(send);
+  void outdate({ queryKey: [QUERY_KEY] });
 }
 
 async function change<V extends Verb, Path extends string>(

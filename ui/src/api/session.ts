@@ -33,6 +33,8 @@ let graceUntil = 0;
  * Counts the logouts. A renewal drops its answer if this number has changed, so that it can't undo a logout.
  */
 let logoutCount = 0;
+/** The request that ends the user's sessions and brings a new ticket, while it is under way. */
+let replacing: Promise<unknown> | undefined;
 let retryTimer: ReturnType<typeof setTimeout> | undefined;
 const listeners = new Set<() => void>();
 
@@ -175,11 +177,31 @@ export function expectNewKeys(): void {
   otherWindows?.postMessage({ kind: "patient", until: graceUntil });
 }
 
+export type LoginChange = (keep: { "kvorum-keep-session": 1 }) => Promise<Ticket | null | undefined>;
+
+/** How long requests with the replaced ticket may still be refused. */
+const REPLACED_GRACE_MS = 10_000;
+
+/** Sends a change that ends all of the user's sessions, and goes on with the ticket from its answer. */
+export async function keepSession(send: LoginChange): Promise<void> {
+  const tolerateRefusals = () => {
+    graceUntil = Math.max(graceUntil, Date.now() + REPLACED_GRACE_MS);
+    otherWindows?.postMessage({ kind: "patient", until: graceUntil });
+  };
+  tolerateRefusals();
+  const change = send({ "kvorum-keep-session": 1 }).then((answer) => {
+    tolerateRefusals();
+    if (answer && session.state === "in") beginSession(answer);
+  });
+  replacing = change.catch(() => undefined).finally(() => (replacing = undefined));
+  await change;
+}
+
 /** Resumes the session from the cookie, if there is one, and starts the periodic renewal. Call this once. */
 export async function resumeSession(): Promise<void> {
   whenUnauthorized((reason) => {
     if (session.state !== "in") return;
-    if (Date.now() < graceUntil) scheduleRenewal();
+    if (replacing || Date.now() < graceUntil) scheduleRenewal();
     else logOut(reason);
   });
   otherWindows?.addEventListener("message", onWindowMessage);
@@ -200,6 +222,7 @@ export async function renewSession(): Promise<void> {
   const [requestedAt, oldLogoutCount] = [Date.now(), logoutCount];
   const isSettled = () =>
     logoutCount !== oldLogoutCount || (session.state === "in" && renewedAt > requestedAt);
+  await replacing;
   await withTicketLock(async () => (isSettled() ? undefined : renew()));
 }
 

@@ -153,6 +153,8 @@ export const de: Dictionary = {
     password: "Passwort",
     realm: "Realm",
     realmHint: "Wo Ihr Konto geführt wird",
+    checkRealm: (user, realm) =>
+      `Gewählt ist „${realm}“. Wird das Konto ${user} anderswo geführt, ändern Sie diese Auswahl.`,
     language: "Sprache",
     submit: "Anmelden",
     working: "Anmeldung läuft…",

@@ -150,6 +150,8 @@ export const en = {
     password: "Password",
     realm: "Realm",
     realmHint: "Where your account is kept",
+    checkRealm: (user: string, realm: string) =>
+      `The chosen realm is “${realm}”. If the account ${user} is kept elsewhere, choose that realm.`,
     language: "Language",
     submit: "Log in",
     working: "Logging in…",

@@ -10,10 +10,10 @@ import {
   FormSelectOption,
   TextInput,
 } from "@patternfly/react-core";
-import { isUnanswered } from "../api/client";
+import { ApiError, isUnanswered } from "../api/client";
 import { useRealms } from "../api/live";
 import { finishProviderLogin, goToProvider } from "../api/provider";
-import { logIn, type Challenge } from "../api/session";
+import { logIn, qualifiedUser, type Challenge } from "../api/session";
 import type { Realm } from "../api/types";
 import { LANGUAGES, useLanguage, type Language } from "../i18n/text";
 import { SecondStep } from "./SecondStep";
@@ -43,7 +43,12 @@ export function Login({ reason }: { reason?: string | undefined }) {
   };
   const fail = (error: unknown) => {
     const unreachable = isUnanswered(error);
-    setFailure(unreachable ? t.login.unreachable : (error as Error).message);
+    const isRefused = error instanceof ApiError && error.status === 401 && !usesProvider;
+    const user = qualifiedUser(username, realm);
+    const mayBeElsewhere = isRefused && realms.length > 1 && user !== "root@pam" && user !== username.trim();
+    const label = realms.find((entry) => entry.realm === realm)?.comment || realm;
+    const hint = mayBeElsewhere ? ` ${t.login.checkRealm(username.trim(), label)}` : "";
+    setFailure(unreachable ? t.login.unreachable : (error as Error).message + hint);
     setPassword("");
     setWorking(false);
   };

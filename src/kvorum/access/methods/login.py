@@ -129,7 +129,15 @@ class ConsoleTicket(Parameters):
     port: int | None = Field(None, description="Kvorum accepts this parameter but ignores it.")
 
 
-class NewPassword(Parameters):
+class KeepSession(Parameters):
+    keep_session: Boolean = Field(
+        False,
+        alias="kvorum-keep-session",
+        description="For your own account: return a new ticket, because the change ends all your sessions.",
+    )
+
+
+class NewPassword(KeepSession):
     userid: UserId = Field(max_length=64, description="The user whose password changes, as NAME@REALM.")
     password: str = Field(
         min_length=8,
@@ -323,7 +331,7 @@ _MAY_SET_PASSWORD = AnyOf(
     allow_token=False,
     commands=(Command("pveum passwd", "userid"),),
 )
-async def change_password(ctx: Context, p: NewPassword) -> None:
+async def change_password(ctx: Context, p: NewPassword) -> Ticket | None:
     """Set a user's password, and log the user out everywhere.
     In the realm pam, this changes the Linux password only on the node that handles the request.
     """
@@ -333,7 +341,18 @@ async def change_password(ctx: Context, p: NewPassword) -> None:
     if ctx.authority.groups(p.userid) is None:
         raise KvorumError(no_user(p.userid))
     await ctx.service(Realms).get(realm).change_password(user, p.password, ctx.identity.name)
-    await end_sessions(ctx.store, p.userid, who=ctx.identity.name)
+    return await end_sessions_of(ctx, p.userid, p)
+
+
+async def end_sessions_of(ctx: Context, user: str, p: KeepSession) -> Ticket | None:
+    """Log a user out everywhere. Returns a new ticket if the caller is that user, and has asked for one.
+
+    The caller must have passed ``confirm_password``.
+    """
+    await end_sessions(ctx.store, user, who=ctx.identity.name)
+    if p.keep_session and ctx.identity.user == user and not ctx.service(SecondFactor).is_missing(user):
+        return logged_in(ctx, user, None)
+    return None
 
 
 @method(

@@ -15,7 +15,7 @@ from kvorum.access.authentication import Authentication
 from kvorum.access.changes import Draft, change, read_factors, read_realms, read_users
 from kvorum.access.edits import require_user
 from kvorum.access.files.tfa_cfg import SecurityKey, TotpFactor, UserFactors
-from kvorum.access.methods.login import confirm_password
+from kvorum.access.methods.login import KeepSession, Ticket, confirm_password, end_sessions_of
 from kvorum.access.methods.users import Text, UserPath, require_root_for_root
 from kvorum.access.realm_factor import RealmFactor
 from kvorum.access.second_factor import make_recovery, matching_time_step, read_uri
@@ -53,7 +53,7 @@ class TypesOf(UserPath):
     )
 
 
-class NewFactor(UserPath):
+class NewFactor(UserPath, KeepSession):
     type: Literal["totp", "u2f", "webauthn", "recovery", "yubico"] = Field(
         description=(
             "What to add: a TOTP generator (totp), a security key (webauthn) or recovery keys (recovery). "
@@ -99,7 +99,7 @@ class ChangedFactor(FactorPath):
     )
 
 
-class RemovedFactor(FactorPath):
+class RemovedFactor(FactorPath, KeepSession):
     password: str | None = Field(
         None,
         min_length=5,
@@ -138,7 +138,10 @@ def _factor_rows(factors: UserFactors) -> list[Factor]:
     return rows
 
 
-class AddedFactor(TypedDict):
+_NewTicket = TypedDict("_NewTicket", {"kvorum-ticket": NotRequired[Ticket]})
+
+
+class AddedFactor(_NewTicket):
     """A new second factor. The first call for a security key gets only a ``challenge``."""
 
     id: str
@@ -237,8 +240,8 @@ async def add_factor(ctx: Context, p: NewFactor) -> AddedFactor:
         draft.factors = draft.factors.put(p.userid, added)
 
     await change(ctx.store, put, who=ctx.identity.name)
-    await end_sessions(ctx.store, p.userid, who=ctx.identity.name)
-    return {"id": factor.id}
+    ticket = await end_sessions_of(ctx, p.userid, p)
+    return {"id": factor.id, "kvorum-ticket": ticket} if ticket else {"id": factor.id}
 
 
 def _key_challenge(ctx: Context, user: str) -> dict[str, object]:
@@ -338,7 +341,7 @@ async def update_factor(ctx: Context, p: ChangedFactor) -> None:
     protected=True,
     allow_token=False,
 )
-async def remove_factor(ctx: Context, p: RemovedFactor) -> None:
+async def remove_factor(ctx: Context, p: RemovedFactor) -> Ticket | None:
     """Delete one of a user's second factors, and log the user out everywhere."""
     require_root_for_root(ctx, p.userid)
     await confirm_password(ctx, p.password)
@@ -358,7 +361,7 @@ async def remove_factor(ctx: Context, p: RemovedFactor) -> None:
         draft.factors = draft.factors.put(p.userid, remaining)
 
     await change(ctx.store, edit, who=ctx.identity.name)
-    await end_sessions(ctx.store, p.userid, who=ctx.identity.name)
+    return await end_sessions_of(ctx, p.userid, p)
 
 
 @method(
