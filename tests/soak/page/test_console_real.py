@@ -98,6 +98,20 @@ def test_every_character_arrives(site: Site, vmid: int, layout: str, xkb: str, m
     paste(site, site.page, vmid, layout, xkb, more + ASCII)
 
 
+@pytest.mark.parametrize(("vmid", "xkb"), [(PLAIN, "us"), (WITH_SETTING, "de")])
+def test_a_phones_keyboard_types_capitals_and_signs(site: Site, vmid: int, xkb: str) -> None:
+    page, before = site.page, len(site.record(vmid))
+    visit(page, f"{vmid}/console")
+    expect(page.get_by_role("button", name="Keys")).to_be_enabled(timeout=LONG_MS)
+    field = page.locator("input.kv-sr")
+    field.focus()
+    page.keyboard.insert_text("Pw_1!X")
+    page.keyboard.press("Enter")
+    wait_until(page, lambda: site.record(vmid)[before:].endswith(b"\x9c"))
+    assert typed_keys.text_of(site.record(vmid)[before:], xkb) == "Pw_1!X\n"
+    expect(field).to_be_focused()
+
+
 @pytest.mark.parametrize(
     ("layout", "xkb", "more"),
     [

@@ -15,7 +15,9 @@ import type { ConsolePlace } from "./ownWindow";
 import { Screen } from "./Screen";
 import { SpiceFile } from "./SpiceFile";
 import { requestDisplay, openSocket } from "./socket";
+import { charactersOf, touchTypist, typeAll } from "./typing";
 import { useConsole, type Open, type Session } from "./useConsole";
+import { useLayout } from "./useLayout";
 
 interface Display extends Session {
   rfb: RFB;
@@ -69,9 +71,16 @@ export function DisplayConsole({ node, vmid, name, config, isPaused, place }: Pr
     for (const key of [...keys].reverse()) rfb?.sendKey(keysymOf(key), null, false);
     rfb?.focus();
   };
-  /** Sends text as key presses. A phone's on-screen keyboard produces text instead of key events. */
-  const typeText = (text: string) => {
-    for (const character of text) session.current?.rfb.sendKey(keysymOf(character), null);
+  const layout = useLayout(vmid, config);
+  const sendKey = (keysym: number, code: string | null, down: boolean) =>
+    session.current?.rfb.sendKey(keysym, code, down);
+  const typing = useRef<Promise<unknown>>(Promise.resolve());
+  /** A phone's on-screen keyboard produces text instead of key events, and may insert a whole word at once. */
+  const type = (keys: readonly string[]) => {
+    const typist = touchTypist(layout.keyboard, sendKey);
+    typing.current = typing.current.then(() =>
+      typeAll(keys, typist, new AbortController().signal, () => undefined),
+    );
   };
   return (
     <Screen
@@ -83,9 +92,8 @@ export function DisplayConsole({ node, vmid, name, config, isPaused, place }: Pr
       onFocus={() => session.current?.rfb.focus()}
       paste={(onClose) => (
         <DisplayPaste
-          vmid={vmid}
-          config={config}
-          sendKey={(keysym, code, down) => session.current?.rfb.sendKey(keysym, code, down)}
+          layout={layout}
+          sendKey={sendKey}
           isReady={connection.state.kind === "open" && !isPaused}
           onClose={onClose}
         />
@@ -98,12 +106,14 @@ export function DisplayConsole({ node, vmid, name, config, isPaused, place }: Pr
         aria-label={t.console.keyboard}
         autoCapitalize="off"
         autoComplete="off"
+        autoCorrect="off"
+        spellCheck={false}
         onInput={(event) => {
-          typeText(event.currentTarget.value);
+          type(charactersOf(event.currentTarget.value));
           event.currentTarget.value = "";
         }}
         onKeyDown={(event) => {
-          if (event.key.length > 1 && event.key in KEYS) press([event.key]);
+          if (event.key !== "Shift" && Object.hasOwn(KEYS, event.key)) type([event.key]);
         }}
       />
       <Button

@@ -6,6 +6,7 @@ export const KEYS: Readonly<Record<string, number>> = {
   Enter: 0xff0d,
   Escape: 0xff1b,
   Delete: 0xffff,
+  Shift: 0xffe1,
   Control: 0xffe3,
   Alt: 0xffe9,
   Meta: 0xffeb,

@@ -1,6 +1,6 @@
 import { expect, test } from "vitest";
 import { keyboardOf, layoutsFor, type LayoutName } from "./layouts";
-import { charactersOf, displayTypist, terminalTypist, typeAll, untypable } from "./typing";
+import { charactersOf, displayTypist, terminalTypist, touchTypist, typeAll, untypable } from "./typing";
 
 const keysFor = (character: string, name: LayoutName, isWindows = false) =>
   keyboardOf(name, isWindows)
@@ -57,4 +57,16 @@ test("a stop leaves no key pressed", async () => {
   const typist = displayTypist(keyboardOf("de"), (_, code, down) => events.push((down ? "+" : "-") + code));
   expect(await typeAll(charactersOf("Zoo"), typist, stop.signal, () => stop.abort())).toBe(1);
   expect(events).toEqual(["+ShiftLeft", "+KeyY", "-KeyY", "-ShiftLeft"]);
+});
+
+test.each([
+  ["en-us", "ShiftLeft KeyP KeyW ShiftLeft Minus Digit1 ShiftLeft Digit1 ffe1 c4 ff0d"],
+  ["de", "ShiftLeft KeyP KeyW ShiftLeft Slash Digit1 ShiftLeft Digit1 ShiftLeft Quote ff0d"],
+] as const)("a phone's keyboard presses Shift on %s", (name, expected) => {
+  const pressed: string[] = [];
+  const typist = touchTypist(keyboardOf(name), (keysym, code, down) => {
+    if (down) pressed.push(code ?? keysym.toString(16));
+  });
+  for (const key of [...charactersOf("Pw_1!Ä"), "Enter"]) typist.type(key);
+  expect(pressed.join(" ")).toBe(expected);
 });

@@ -1,5 +1,6 @@
 /** Types a text into a console piece by piece, as fast as the guest takes it. */
 
+import { keysymOf } from "./keys";
 import type { Chord } from "./layouts";
 
 /** A way to type into one kind of console. */
@@ -30,6 +31,28 @@ export function displayTypist(keyboard: ReadonlyMap<string, Chord[]>, sendKey: S
         for (const { keysym, code } of [...chord].reverse()) sendKey(keysym, code, false);
       }
       return 2 * chords.flat().length * KEY_EVENT_MS;
+    },
+  };
+}
+
+/**
+ * Types what an on-screen keyboard gives: characters, and the names of keys such as "Enter".
+ * What the layout lacks goes out as its keysym, for which QEMU finds the key, but presses no Shift.
+ */
+export function touchTypist(
+  keyboard: ReadonlyMap<string, Chord[]> | undefined,
+  sendKey: (keysym: number, code: string | null, down: boolean) => void,
+): Typist {
+  const known = displayTypist(keyboard ?? new Map(), sendKey);
+  return {
+    canType: () => true,
+    pieceLength: 1,
+    type: (key) => {
+      if (known.canType(key)) return known.type(key);
+      const keysyms = [...(/^\p{Lu}$/u.test(key) ? ["Shift"] : []), key].map(keysymOf);
+      for (const keysym of keysyms) sendKey(keysym, null, true);
+      for (const keysym of keysyms.toReversed()) sendKey(keysym, null, false);
+      return 2 * keysyms.length * KEY_EVENT_MS;
     },
   };
 }
