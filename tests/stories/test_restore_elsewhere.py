@@ -156,6 +156,20 @@ async def test_a_templates_backup_gives_a_template(three_nodes: ThreeNodes) -> N
         assert config["template"] and "/base-101-" in config["scsi0"]
 
 
+async def test_a_linked_clone_becomes_a_template_that_needs_no_other(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0="shared:0.01,format=qcow2,discard=on", start=1)
+    await nodes.write(100, 7)
+    await nodes.run("POST", f"{nodes.vm(100)}/status/stop")
+    for vmid in (100, 101):
+        assert (await nodes.run("POST", f"{nodes.vm(vmid)}/template")).status == "OK"
+        await nodes.run("POST", f"{nodes.vm(vmid)}/clone", {"newid": vmid + 1, "full": vmid - 100})
+    await nodes.run("DELETE", nodes.vm(100))
+    config = await nodes.call("GET", f"{nodes.vm(101)}/config")
+    assert config["scsi0"].startswith("shared:101/base-101-") and "discard=on" in config["scsi0"]
+    assert "unused0" not in config and nodes.read(102) == 7
+
+
 async def test_the_loss_of_either_node_leaves_the_vm_unchanged_and_no_export(
     three_nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -469,7 +469,7 @@ def _guests(base: Base, machine: Machine, participants: Callable[[], Sequence[Pa
         unfinished.finisher,
         add(Snapshots, Snapshots(manager, storages, unfinished)).finisher,
         hibernator.finisher,
-        add(Templates, Templates(manager, storages, state / "templates")).finisher,
+        add(Templates, Templates(manager, storages, unfinished, state / "templates")).finisher,
         copies.finisher,
         unlock_stopped,
         found.migrations_finisher,

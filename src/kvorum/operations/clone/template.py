@@ -1,6 +1,8 @@
 """Converts a guest to a template: its disks become base images for linked clones, and it can't run again.
 
-The first step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
+A VM's disk that is a linked clone can't be a base, so it is first replaced by a full copy, as in a move.
+
+The next step writes ``template: 1`` and ``lock: clone`` to the configuration. After that, the conversion is
 never rolled back. If it is interrupted, the recovery converts the remaining disks.
 
 The user can limit the conversion to one disk. That choice is saved in a file (``Conversion``), so that it
@@ -10,7 +12,9 @@ survives an interruption.
 from __future__ import annotations
 
 import asyncio
+from dataclasses import replace
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -18,6 +22,7 @@ from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
+from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import SUFFIX, Intent
 from kvorum.core.recovery import Urgency
 from kvorum.core.task_lines import result
@@ -31,8 +36,12 @@ from kvorum.lifecycle import next_start
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.clone import plan
 from kvorum.operations.volumes.settling import MarkedGuests
+from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages, names
-from kvorum.storage.roles.clones import Bases
+from kvorum.storage.roles.clones import Bases, LinkedClones
+
+if TYPE_CHECKING:
+    from kvorum.operations.disk_move.move import DiskMoveOptions, Mover
 
 
 class Conversion(msgspec.Struct, frozen=True):
@@ -47,7 +56,10 @@ class Conversion(msgspec.Struct, frozen=True):
 class Templates:
     """Converts this node's guests to templates. The caller has checked the permissions."""
 
-    def __init__(self, manager: GuestManager, storages: Storages, directory: Path) -> None:
+    def __init__(
+        self, manager: GuestManager, storages: Storages, unfinished: Unfinished, directory: Path
+    ) -> None:
+        self._unfinished = unfinished
         self._manager = manager
         marked = MarkedGuests(
             manager, Kind.TEMPLATE, "a template", self._is_converting, self._finish_conversion
@@ -82,8 +94,11 @@ class Templates:
         drives = plan.drives(config.applied(), "")
         if disk and disk not in drives:
             raise GuestError(f"{config.label} has no disk '{disk}'; it has: {', '.join(drives) or 'none'}")
+        copies = self.copies(config, disk)
         for key, drive in drives.items():
-            if drive.volume is not None and disk in ("", key):
+            if key in copies:
+                self._mover().check(copies[key])
+            elif drive.volume is not None and disk in ("", key):
                 kind = self._storages.of(drive.volume)
                 if kind.format(drive.volume) not in kind.capabilities.clones:
                     raise GuestError(
@@ -93,12 +108,37 @@ class Templates:
                 Bases.of(kind).name_as_base(drive.volume)
         return config
 
+    def copies(self, config: GuestConfig, disk: str = "") -> dict[str, DiskMoveOptions]:
+        """Returns the moves that turn a VM's linked clones into full copies, by the disks' keys."""
+        from kvorum.operations.disk_move.options import DiskMoveOptions  # lazy: an idle daemon needs no move
+
+        found = {}
+        # A container's conversion is no task, so it can't wait for a copy.
+        for key, drive in plan.drives(config.applied(), "").items() if config.type is GuestType.VM else ():
+            if (volume := drive.volume) is None or disk not in ("", key):
+                continue
+            kind, present = self._storages.of(volume), config.disks.get(key)
+            if (
+                present
+                and present.volume == volume
+                and isinstance(kind, LinkedClones)
+                and kind.parent(volume)
+            ):
+                found[key] = DiskMoveOptions(
+                    config.vmid, key, volume.storage, kind.format(volume), delete=True, always_copies=True
+                )
+        return found
+
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
         """Convert a guest to a template. If ``disk`` is given, only that disk becomes a base image.
 
         Raises ``KvorumError``. After an error, the guest may be a template with only some disks converted.
         Call this again to convert the rest.
         """
+        for key, options in self.copies(self._registry.config(vmid), disk).items():
+            self.check(vmid, disk)
+            log.line(f"{key} is a linked clone, so it first becomes a full copy")
+            await self._mover().move(replace(options, who=who), log)
         async with self._manager.gate.hold(Operation(Kind.TEMPLATE, vmid, Origin.USER)):
             config = await next_start.applied(
                 self._registry, self._storages, self.check(vmid, disk), log.line
@@ -106,6 +146,7 @@ class Templates:
             await self._manager.stale_locks.check_none_left(config)
             for key, drive in plan.drives(config, "").items():
                 if drive.volume is not None and disk in ("", key) and not names.is_base(drive.volume):
+                    Bases.of(self._storages.of(drive.volume)).name_as_base(drive.volume)
                     await self._storages.volumes.check_rename(drive.volume, is_given_away=True)
             locked = config.edit({"template": "1", "lock": plan.LOCK})
             await self._record_disk(vmid, disk)
@@ -125,6 +166,11 @@ class Templates:
             log.line(f"the template allows only full clones: {error}")
         else:
             await self.make(vmid, who=who, log=log)
+
+    def _mover(self) -> Mover:
+        from kvorum.operations.disk_move.move import Mover  # lazy: an idle daemon needs no move
+
+        return Mover(self._manager, self._storages, self._unfinished)
 
     def _intent(self, vmid: int) -> Intent[Conversion]:
         return Intent(self._directory / f"{vmid}{SUFFIX}", Conversion)

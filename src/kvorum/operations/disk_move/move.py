@@ -114,6 +114,8 @@ class Mover:
         """
         volume = volume_of(config, options.key)
         format = self._storages.of(volume).format(volume)
+        if options.always_copies:
+            return False
         return volume.storage == options.storage and format_after(self._storages, config, options) == format
 
     async def move(self, options: DiskMoveOptions, log: TaskLog) -> None:

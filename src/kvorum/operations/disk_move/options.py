@@ -30,6 +30,8 @@ class DiskMoveOptions:
     digest: str = ""
     rate_kib_s: int = 0
     who: str = "root@pam"
+    always_copies: bool = False
+    """Whether a disk is copied although it has the storage and the format. The copy is no linked clone."""
 
 
 def disk_of(config: GuestConfig, key: str) -> Disk:

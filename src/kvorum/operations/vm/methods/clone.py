@@ -135,10 +135,13 @@ async def clone(ctx: Context, p: CloneParameters) -> Work:
 async def template(ctx: Context, p: TemplateParameters) -> Work:
     """Convert a VM to a template, which can be cloned but no longer started.
 
-    The VM must be stopped and have no snapshots.
+    The VM must be stopped and have no snapshots. A disk that is a linked clone is first copied, which needs
+    Datastore.AllocateSpace on its storage.
     """
     templates, who = ctx.service(Templates), ctx.identity.name
     config = templates.check(p.vmid, p.disk or "")
+    for copy in templates.copies(config, p.disk or "").values():
+        ctx.require(f"/storage/{copy.storage}", "Datastore.AllocateSpace")
     await check_volumes(ctx.service(Storages), own_volumes(config))
 
     async def run(log: TaskLog) -> None:
