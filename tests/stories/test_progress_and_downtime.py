@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from typing import Any
 
 from three_nodes import ThreeNodes
 
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.worker.jobs import Progress
+from kvorum.lifecycle.manager import GuestManager
 
 
 async def test_a_migrations_downtime_is_a_field_also_under_ha_and_after_a_restart(
@@ -24,11 +26,15 @@ async def test_a_migrations_downtime_is_a_field_also_under_ha_and_after_a_restar
     offline, _ = await migrate("n1", "n2")
     assert "downtime_ms" not in await cluster.call("GET", offline)
     await cluster.run("POST", f"{cluster.vm(100)}/status/start")
+    started_at = cluster["n2"].service(GuestManager).vm(100).record.running_since
     online, log = await migrate("n2", "n3")
     await cluster["n2"].restart_daemon()
     assert f"downtime {(await cluster.call('GET', online))['downtime_ms']} ms" in log
     await cluster.manage(100)
     by_ha, log = await migrate("n3", "n1")
+    age_s = time.time() - started_at
+    assert cluster["n1"].service(GuestManager).vm(100).record.booted_at == started_at
+    assert (await cluster.call("GET", f"{cluster.vm(100)}/status/current"))["uptime"] >= int(age_s)
     status = await cluster.call("GET", by_ha)
     assert status["type"] == "hamigrate" and f"downtime {status['downtime_ms']} ms" in log
 

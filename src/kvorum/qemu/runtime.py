@@ -46,7 +46,9 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     started: int
     """When the process started, in clock ticks since boot. Used to detect that the pid has been reused."""
     running_since: float = msgspec.field(name="begun")
-    """When the guest was started on this node or migrated to it, as Unix time. Uptime counts from then."""
+    """When the guest was started on this node or migrated to it, as Unix time."""
+    booted_at: float = 0.0
+    """When a migrated guest was started on its first node, as Unix time; 0 for any other guest."""
     machine: str
     accelerator: str
     version: str

@@ -211,7 +211,7 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
             diskwrite=sample.write_bytes if sample else 0,
             netin=net.received,
             netout=net.sent,
-            uptime=max(0, int(now - guest.record.running_since)),
+            uptime=max(0, int(now - (guest.record.booted_at or guest.record.running_since))),
             pid=guest.record.pid,
             machine=guest.record.machine,
             accelerator=guest.record.accelerator,

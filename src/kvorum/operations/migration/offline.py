@@ -7,6 +7,7 @@ and encrypts the data with the migration's TLS key.
 from __future__ import annotations
 
 from collections.abc import Sequence
+from functools import partial
 from pathlib import Path
 
 from kvorum.core.ids import VolumeId
@@ -30,9 +31,13 @@ async def copy_disks(
 ) -> None:
     """Copy the disks in ``keys`` to the target. Raises ``StorageError``. A cancellation ends the copy."""
     credentials = secret.option(key_folder, "client")
-    for disk in request.disks:
-        if disk.key not in keys:
-            continue
+    disks = [disk for disk in request.disks if disk.key in keys]
+
+    def report(number: int, fraction: float) -> None:
+        done = sum(each.size for each in disks[:number]) + fraction * disks[number].size
+        log.progress(done / (sum(each.size for each in disks) or 1))
+
+    for number, disk in enumerate(disks):
         volume = VolumeId.parse(disk.volid)
         kind = storages.of(volume)
         target = (
@@ -51,5 +56,5 @@ async def copy_disks(
                 objects=(credentials,),
                 reads=(key_folder,),
                 rate_bytes_s=rate_kib_s * 1024,
-                progress=log.progress,
+                progress=partial(report, number),
             )

@@ -197,6 +197,7 @@ class Outgoing:
             machine=record.machine if record else "",
             accelerator=record.accelerator if record else "",
             cpu=record.cpu if record else "",
+            booted_at=(record.booted_at or record.running_since) if record else 0.0,
             version=record.version if record else "",
             memory_mib=config.memory_mib,
             key=secret.new_key(),

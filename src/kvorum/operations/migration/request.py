@@ -120,6 +120,8 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The dirty bitmap that the target's QEMU begins on the disks in ``copies``, for the next replication."""
     turn: Endpoint | None = None
     """The source's exports, if the guest stays in sync. The disks in ``copies`` then need no data."""
+    booted_at: float = 0.0
+    """When the running guest was started, as Unix time."""
 
     @property
     def label(self) -> str:

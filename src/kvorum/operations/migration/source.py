@@ -50,6 +50,7 @@ from kvorum.operations.migration.history_sender import HistorySender
 from kvorum.operations.migration.offline import copy_disks
 from kvorum.operations.migration.options import MigrationOptions
 from kvorum.operations.migration.outgoing import Outgoing
+from kvorum.operations.migration.progress import StagedLog
 from kvorum.operations.migration.recovery import note_paused
 from kvorum.operations.migration.request import (
     Answer,
@@ -80,6 +81,8 @@ from kvorum.store import Edit, File, Write
 from kvorum.vm.synchronous.graph import Graph
 
 RESUME_DEADLINE_S = 10.0
+_SHARE, _SHARES = 0.3, {Do.MIRROR: 0.7, Do.COPY: 0.98, Do.SEND: 0.98}
+"""How much of the remaining progress a step fills: usually, and for the steps that copy most."""
 _MAIN_STEPS = (Do.PREPARE, Do.SNAPSHOTS, Do.MIRROR, Do.COPY, Do.SEND, Do.SETTLE, Do.START, Do.ABORT_TARGET)
 """The steps that a terminal shows, because a user may wait for them."""
 _WHILE_PAUSED = frozenset(
@@ -104,7 +107,7 @@ class Migration:
     def __init__(self, services: Services, options: MigrationOptions, log: TaskLog) -> None:
         self._services = services
         self._options = options
-        self._log = log
+        self._tasks_log, self._log = log, StagedLog(log, _SHARE)
         self._manager = services.manager
         self._outgoing = Outgoing(services.manager, services.storages, options, services.copies)
         self._guest: RunningGuest | None = services.manager.vm(options.vmid)
@@ -116,7 +119,7 @@ class Migration:
         store = services.manager.store
         self._target = TargetNode(store, services.peers, options.vmid, options.target, self._token)
         files = services.manager.starter.files
-        self._history = HistorySender(services.storages, self._target, files, log, options.rate_kib_s)
+        self._history = HistorySender(services.storages, self._target, files, self._log, options.rate_kib_s)
         self._version = 0
         self._epoch: int | None = None
         self._config_text = ""
@@ -149,7 +152,7 @@ class Migration:
             await self._run()
         except LeavesSync as error:
             self._log.line(f"{self._label} can't stay in sync during this migration, because {error}")
-            await Migration(self._services, self._options, self._log)._run()
+            await Migration(self._services, self._options, self._tasks_log)._run()
 
     @property
     def copies_disks(self) -> bool:
@@ -312,6 +315,7 @@ class Migration:
         return (Outcome.UNKNOWN if unknown else Outcome.FAILED), reason, cancelled
 
     async def _carry_out(self, action: Do) -> None:
+        self._log.begin(_SHARES.get(action, _SHARE))
         match action:
             case Do.CHECK:
                 await self.check()
@@ -710,11 +714,11 @@ class Migration:
         downtime = ""
         if self._memory is not None:
             downtime = f", downtime {self._memory.downtime_ms} ms"
-            report_downtime(self._log, self._memory.downtime_ms)
+            report_downtime(self._tasks_log, self._memory.downtime_ms)
             self._log.line(detail(self._memory.downtime_breakdown(self._ended_at)))
         shown = f"{self._label} is now on node '{self._options.target}'{downtime}"
         if self._restart_ms is not None:
-            report_downtime(self._log, self._restart_ms)
+            report_downtime(self._tasks_log, self._restart_ms)
             shown += f", downtime {self._restart_ms / 1000:.1f} s"
         self._log.line(result(f"migration finished successfully (duration {seconds:.1f} s){downtime}", shown))
 

@@ -476,6 +476,7 @@ class Incoming:
                 guest.record,
                 incoming=False,
                 running_since=time.time(),
+                booted_at=session.request.booted_at,
                 prelaunch_allowed=True,
                 needs_thaw=session.request.needs_thaw,
             ),
