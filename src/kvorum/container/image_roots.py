@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path, PurePosixPath
@@ -31,7 +31,12 @@ async def read_record(tree: Tree) -> Record | None:
         return image_record.parse((await jail.look([PATH])).text(PATH))
 
 
-async def with_image_values(config: ContainerConfig, root: Mounted, log_line: LogLine) -> ContainerConfig:
+async def with_image_values(
+    config: ContainerConfig,
+    root: Mounted,
+    log_line: LogLine,
+    on_record: Callable[[Record | None], None] = lambda _: None,
+) -> ContainerConfig:
     """Returns the configuration with which a container starts. Raises ``GuestError``."""
     record, has_system = None, False
     # Most containers have no record, and their start needs no further process.
@@ -40,6 +45,7 @@ async def with_image_values(config: ContainerConfig, root: Mounted, log_line: Lo
             files = await jail.look([PATH], [_INIT])
         record = image_record.parse(files.text(PATH))
         has_system = files.has(_INIT) and not files.entries[_INIT].link.endswith("busybox")
+    on_record(record)
     if config.runs_image_program and "entrypoint" not in (record.values if record else ()):
         log_line(f"{PATH} names no program, so {_INIT} runs; 'pct update-image' brings an image's back")
     if record is None:

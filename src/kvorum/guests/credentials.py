@@ -5,6 +5,8 @@ from __future__ import annotations
 import ctypes
 import re
 
+from kvorum.core.error_codes import ErrorCode, InvalidValue
+
 _PREFIX = b"$6$"
 _HASH = re.compile(r"\$(?:1|2[aby]|5|6|y|gy|7)\$[./A-Za-z0-9$=,]+")
 _MAX_BYTES = 255
@@ -50,7 +52,7 @@ def public_keys(text: str) -> tuple[str, ...]:
     for line in keys:
         if not _KEY.fullmatch(line):
             excerpt = line if len(line) <= 40 else line[:37] + "..."
-            raise ValueError(
+            raise InvalidValue(
                 f"'{excerpt}' is not a public SSH key; write one key per line, such as ssh-ed25519 AAAA..."
-            )
+            ).because(ErrorCode.INVALID_SSH_KEY)
     return keys

@@ -41,6 +41,7 @@ from kvorum.lifecycle.start_turns import turn
 from kvorum.qemu.disk_host import DiskHost
 
 if TYPE_CHECKING:
+    from kvorum.container.templates.image_record import Record
     from kvorum.systemd import Systemd
 
 log = logging.getLogger(__name__)
@@ -68,6 +69,7 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
         self._volumes = volumes
         self._systemd = systemd
         self._report = report
+        self._images: dict[int, tuple[str, Record | None]] = {}
         self.logs = logs
         self._node_cpus = os.cpu_count() or 1
         self._debugged: set[int] = set()
@@ -184,6 +186,11 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
         self._volumes.wait_when_full(config.vmid)
         return mounted
 
+    def last_image(self, config: ContainerConfig) -> Record | None:
+        """Returns the image of a container's last start by this daemon, if it still has that root."""
+        root, record = self._images.get(config.vmid, ("", None))
+        return record if ROOT in config.disks and config.disks[ROOT].file == root else None
+
     async def _with_image(
         self, config: ContainerConfig, mounted: Mapping[str, Mounted], log_line: LogLine
     ) -> ContainerConfig:
@@ -192,7 +199,11 @@ class ContainerRunner(Runner[ContainerConfig, RunningContainer]):
 
         if ROOT not in mounted:
             return config
-        whole = await with_image_values(config, mounted[ROOT], log_line)
+
+        def remember(record: Record | None) -> None:
+            self._images[config.vmid] = config.disks[ROOT].file, record
+
+        whole = await with_image_values(config, mounted[ROOT], log_line, remember)
         if config.boots_a_system and not whole.boots_a_system:
             # The restart after a crash must know an application too, and can't read the root volume.
             registry = self._manager.registry

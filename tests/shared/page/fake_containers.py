@@ -119,7 +119,14 @@ async def running_image(request: web.Request) -> web.Response:
 async def change_image(request: web.Request) -> web.Response:
     vmid, guest = fake_vms.guest_of(request)
     kind = f"vz{request.match_info['action']}image"
-    return data(request.app[WORLD].begin(guest["node"], kind, vmid, ["shutting down"], lambda: None))
+    world, form = request.app[WORLD], await request.post()
+    settings = world.details[vmid].settings
+
+    def replace_root() -> None:
+        if form.get("ostemplate") != NGINX:  # the registry has no newer image
+            settings["rootfs"] = f"local:{vmid}/vm-{vmid}-disk-9.raw,size=8G"
+
+    return data(world.begin(guest["node"], kind, vmid, ["shutting down"], replace_root))
 
 
 async def tags(request: web.Request) -> web.Response:

@@ -291,12 +291,27 @@ def test_one_dialog_runs_an_image_and_its_summary_serves_every_day(page: Page, s
     panel.get_by_role("button", name="Shell").click()
     expect(panel.locator(".xterm")).to_contain_text("login:")
     panel.get_by_role("button", name="Update").click()
-    assert save(page, server, "Update image") == {"ostemplate": NGINX, "pull": "1"}
+    press(page, "Update image")
+    expect(page.get_by_role("dialog")).to_contain_text("There is no newer image")
+    assert last_request(server)[2] == {"ostemplate": NGINX, "pull": "1"}
+    server.world.details[103].settings["unused0"] = "local:103/vm-103-disk-1.raw,previous=1"
     crash = {"kvorum-last-crash": {"time": 1773435604, "cause": "exit", "number": 1}}
     server.world.guests[103] |= {"status": "stopped", "crashed": crash | {"kvorum-crashed": 1773435604}}
     page.reload()
     expect(panel.get_by_role("log")).to_have_text("starting set <DB_PASSWORD>")
     expect(page.get_by_role("region", name="Status")).not_to_contain_text("of 0 CPUs")
+    expect(panel).to_contain_text(NGINX)
+    panel.get_by_role("button", name="Go back").click()
+    assert save(page, server, "Go back") == {"volume": "unused0"}
+
+    page.get_by_role("button", name="Create container", exact=True).click()
+    expect(page.locator("#field-ostemplate")).to_contain_text("Debian")
+    expect(page.locator("#field-ostemplate")).not_to_contain_text("nginx")
+    press(page, "Application (Docker image)")
+    page.get_by_label("Image", exact=True).fill("nginx")
+    press(page, "Next")
+    expect(page.get_by_label("Variables")).to_be_visible()
+    assert last_request(server)[2].get("replace") == "1", "the tag may have moved since the first pull"
 
 
 def test_an_application_gets_a_newer_image_and_goes_back(page: Page, server: Any) -> None:

@@ -26,6 +26,7 @@ from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.registry import Registry
 from kvorum.guests.status.crashes import Crash
 from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.container import image_change
 from kvorum.operations.container import launch as launching
 
@@ -241,3 +242,20 @@ def test_volumes_may_be_written_as_for_docker() -> None:
 def test_images_with_similar_names_do_not_share_an_archive() -> None:
     names = ("a/b_c:d", "a_b/c:d", "a/b/c:d", "a/b:c_d")
     assert len({application.file_name(application.full_name(name)) for name in names}) == len(names)
+
+
+async def test_a_failed_update_names_its_image_and_the_way_back(
+    cluster: ThreeNodes, address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def crash(*arguments: object) -> Crash:
+        return Crash.of("crashed", 3)
+
+    await launch(cluster, f"{address}/web", onboot=0)
+    monkeypatch.setattr(image_change, "WATCH_S", 600)
+    monkeypatch.setattr(ContainerRunner, "until_ended", crash)
+    path, update = "/kvorum/nodes/n1/lxc/200", {"ostemplate": f"{address}/web:2", "pull": 1}
+    with pytest.raises(KvorumError, match="it ended with the status 3"):
+        await cluster.run("POST", f"{path}/update-image", update)
+    assert (await cluster.call("GET", f"{path}/image"))["reference"] == f"{address}/web:2"
+    crashes = cluster["n1"].service(GuestManager).crashes
+    assert ["pct revert-image 200" in each.remedy for each in await crashes.problems()] == [True]

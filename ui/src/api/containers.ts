@@ -45,36 +45,46 @@ export const pullImage = (
 export const describeImage = (node: string, image: string): Promise<ImageFacts> =>
   call("GET", `/kvorum${nodePath(node)}/applications/image`, { image });
 
-/** Returns what an image declares. If the node lacks the image, this pulls it first. */
+/**
+ * Pulls an image, because its tag may have moved, and returns what it declares.
+ * If the pull fails but the node has an earlier one, that one counts, and `notPulled` has the reason.
+ */
 export async function fetchImage(
   node: string,
   image: string,
   isWanted: () => boolean,
   onProgress: (doing: string) => void,
-): Promise<ImageFacts> {
+): Promise<ImageFacts & { notPulled?: string }> {
   const facts = await describeImage(node, image);
-  if (facts.volumes !== undefined) return facts;
+  const isCached = facts.volumes !== undefined;
+  if (isCached && /^$|@sha256:/.test(facts.reference)) return facts; // a file or a digest can't change
   const [storage = "", filename] = facts.template.split(":vztmpl/");
   const { reference } = facts;
   onProgress("");
-  const upid = await startTask("POST", `${storagePath(node, storage)}/oci-registry-pull`, {
-    reference,
-    filename,
-  });
-  await succeeds(node, upid, isWanted, onProgress);
+  try {
+    const upid = await startTask("POST", `${storagePath(node, storage)}/oci-registry-pull`, {
+      reference,
+      filename,
+      replace: isCached ? 1 : undefined,
+    });
+    await succeeds(node, upid, isWanted, onProgress);
+  } catch (error) {
+    if (!isCached) throw error;
+    return { ...facts, notPulled: (error as Error).message };
+  }
   return describeImage(node, image);
 }
 
 export const launchApplication = (node: string, parameters: Parameters): Promise<string> =>
   startTask("POST", `/kvorum${nodePath(node)}/applications`, parameters);
 
-/** Returns the image of the run whose first process is `pid`. The node reads it from the root volume. */
-export const useRunningImage = ({ node, vmid }: { node: string; vmid: number }, pid: number | undefined) =>
+/** Returns the image of a run. `run` is the id of its first process, or the time of its crash. */
+export const useRunningImage = ({ node, vmid }: { node: string; vmid: number }, run: number | undefined) =>
   useQuery({
-    queryKey: ["running image", node, vmid, pid],
+    queryKey: ["running image", node, vmid, run],
     changedBy: NOTHING,
     queryFn: () => call("GET", `/kvorum${nodePath(node)}/lxc/${vmid}/image`),
-    enabled: pid !== undefined,
+    enabled: run !== undefined,
     staleTime: Infinity,
   });
 

@@ -1,6 +1,7 @@
 /** The dialog that runs an OCI image. It first pulls the image, and then proposes what the image declares. */
 
 import { useEffect, useRef, useState, type ReactNode } from "react";
+import { Alert } from "@patternfly/react-core";
 import { ApiError } from "../api/client";
 import { describeImage, fetchImage, launchApplication, succeeds, type ImageFacts } from "../api/containers";
 import { nextId } from "../api/guest";
@@ -40,7 +41,7 @@ export function ApplicationDialog({ cluster, node: firstNode, source = "", onClo
   const { follow } = useTaskFocus();
   const [node, setNode] = useState(firstNode);
   const [image, setImage] = useState(source);
-  const [known, setKnown] = useState<{ key: string; facts: ImageFacts }>();
+  const [known, setKnown] = useState<{ key: string; facts: ImageFacts & { notPulled?: string } }>();
   const [pulling, setPulling] = useState<string>();
   const key = `${node} ${imageName(image)}`;
   const facts = known?.key === key ? known.facts : undefined;
@@ -85,6 +86,11 @@ export function ApplicationDialog({ cluster, node: firstNode, source = "", onClo
     >
       {children}
       {!facts && <p className="kv-quiet">{c.intro}</p>}
+      {facts?.notPulled && (
+        <Alert isInline variant="warning" title={c.notPulled}>
+          {facts.notPulled}
+        </Alert>
+      )}
     </FormDialog>
   );
 }

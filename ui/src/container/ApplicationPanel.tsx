@@ -10,12 +10,13 @@ import type { GuestConfig, GuestStatus } from "../api/types";
 import { useRefusal } from "../guest/refusal";
 import { useContainerText } from "../i18n/containers";
 import { useText } from "../i18n/text";
+import { Blocked } from "../networks/Blocked";
 import { laterView } from "../shell/later";
 import { Act, Facts, Panel } from "../shell/parts";
 import { goTo, hrefOf } from "../shell/route";
 import { labelOf, type Cluster, type Guest } from "../tree/model";
 import { lastLines, placeOf, type Place } from "./application";
-import { UpdateImageDialog } from "./ImageDialogs";
+import { RevertImageDialog, UpdateImageDialog } from "./ImageDialogs";
 
 const Terminal = laterView(async () => (await import("../console/TerminalConsole")).TerminalConsole);
 
@@ -29,14 +30,18 @@ interface Props {
 
 export function ApplicationPanel({ guest, cluster, config, status, address }: Props) {
   const t = useText();
-  const { application: c, pull } = useContainerText();
+  const { application: c, image: i, pull } = useContainerText();
   const refusal = useRefusal(guest, cluster);
   const mayRead = useRights()(`/vms/${guest.vmid}`, "VM.Console");
   const [hasShell, setShell] = useState(false);
-  const [isUpdating, setUpdating] = useState(false);
+  const [dialog, setDialog] = useState<"update" | "revert">();
+  const close = () => setDialog(undefined);
+  const previous = Object.keys(config).find((key) => String(config[key]).includes(",previous=1"));
+  const noChange = refusal("VM.Config.Disk") ?? refusal("VM.Config.Options");
   const runs = guest.state === "running";
-  const image = useRunningImage(guest, runs ? status?.pid : undefined).data;
+  const image = useRunningImage(guest, runs ? status?.pid : status?.["kvorum-crashed"]).data;
   const places = usePlaces(guest, runs ? image?.ports : undefined, address);
+  const blocked = (useForwards().data ?? []).filter((each) => each.vmid === guest.vmid && each.blocked);
   const url = places.find((place) => place.url)?.url;
   const crash = status?.["kvorum-crashed"] && mayRead ? status["kvorum-last-crash"] : undefined;
   const noConsole = mayRead ? undefined : t.rights.lacks("VM.Console");
@@ -57,11 +62,10 @@ export function ApplicationPanel({ guest, cluster, config, status, address }: Pr
         refused={runs ? (noConsole ?? refusal("VM.Config.Options")) : t.console.off}
         onClick={() => setShell(!hasShell)}
       />
-      <Act
-        name={c.update}
-        refused={refusal("VM.Config.Disk") ?? refusal("VM.Config.Options")}
-        onClick={() => setUpdating(true)}
-      />
+      <Act name={c.update} refused={noChange} onClick={() => setDialog("update")} />
+      {previous && (
+        <Act name={i.revert} label={i.revertTitle} refused={noChange} onClick={() => setDialog("revert")} />
+      )}
     </span>
   );
   const links = places.map(({ text, url: href }) => (
@@ -83,16 +87,19 @@ export function ApplicationPanel({ guest, cluster, config, status, address }: Pr
           [c.reach, links.length > 0 ? <span className="kv-inline">{links}</span> : undefined],
         ]}
       />
+      {blocked.map((each) => (
+        <Blocked key={`${each.protocol} ${each.port}`} forward={each} />
+      ))}
+      {previous && crash && !crash.with_node && <p>{i.mayGoBack}</p>}
       {crash && !crash.with_node && <LastWords guest={guest} time={crash.time} />}
       {hasShell && runs && (
         <Terminal key={guest.node} path={guestPath(guest)} label={labelOf(guest)} isShell />
       )}
-      {isUpdating && (
-        <UpdateImageDialog
-          guest={guest}
-          hasPrevious={Object.values(config).some((value) => String(value).includes(",previous=1"))}
-          onClose={() => setUpdating(false)}
-        />
+      {dialog === "update" && (
+        <UpdateImageDialog guest={guest} hasPrevious={previous !== undefined} onClose={close} />
+      )}
+      {dialog === "revert" && previous && (
+        <RevertImageDialog guest={guest} volume={previous} onClose={close} />
       )}
     </Panel>
   );

@@ -120,7 +120,7 @@ function useTemplates(node: string, offersDownloads: boolean) {
   const { images, isPending, failure } = useFiles(node, storages, "vztmpl");
   const storage = storages.find((name) => may(`/storage/${name}`, "Datastore.AllocateTemplate")) ?? "";
   const catalogue = useCatalogue(node, offersDownloads && storage !== "");
-  const volumes = images.map(({ volid }) => volid);
+  const volumes = images.map(({ volid }) => volid).filter((volid) => !isImage(volid));
   const lacking = (catalogue.data ?? []).filter(
     ({ template }) => !volumes.some((volid) => fileName(volid) === template),
   );

@@ -88,6 +88,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "{guest} ist abgestürzt: Signal {number} hat den Prozess beendet.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-crashed/exit":
       "{guest} ist abgestürzt: Der Prozess endete mit Status {number}.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log, die Ausgabe eines Containers in seinem Log.",
+    "guest-crashed/updated":
+      "{guest} ist abgestürzt: Sein Prozess endete mit Status {number}.|Liegt es am letzten Update, wechseln Sie in seiner Übersicht zum vorherigen Image zurück. Der Reiter Log zeigt seine Ausgabe.",
     "guest-crashed/reboot-failed":
       "{guest} ist abgestürzt: Der Neustart ist fehlgeschlagen.|Starten Sie den Gast. Soll er aus bleiben, stoppen Sie ihn. Einzelheiten stehen im Cluster-Log.",
     "guest-left-off":

@@ -9,6 +9,7 @@ file of the node, so they need no quorum and outlive the daemon.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import signal
 import time
@@ -20,10 +21,12 @@ import msgspec
 from msgspec.structs import replace
 
 from kvorum.core import durable
+from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, View
 from kvorum.core.reconciler import Reconciler
 from kvorum.guests.config import GuestConfig
+from kvorum.guests.config.drives import PREVIOUS
 from kvorum.guests.registry import Registry
 from kvorum.storage import identities
 
@@ -67,6 +70,14 @@ GUEST_CRASHED = ProblemType(
             page_message="{guest} has crashed: its process has ended with status {number}.",
             page_remedy="Start it. To leave it off, stop it. The cluster log has the details, and a "
             "container's tab Log has its output.",
+        ),
+        "updated": Case(
+            remedy="If its last update is the reason, 'pct revert-image {vmid}' goes back. Otherwise "
+            "start it with 'pct start {vmid}'.{output}",
+            page_message="{guest} has crashed: its process has ended with status {number}.",
+            page_remedy="If its last update is the reason, go back to the previous image in its summary. "
+            "Its tab Log has its output.",
+            button="",
         ),
         "reboot-failed": Case(page_message="{guest} has crashed: its reboot has failed."),
     },
@@ -275,7 +286,7 @@ class Crashes:
         return GUEST_CRASHED.at(
             Object.guest(vmid),
             vmid=vmid,
-            cause=crash.cause,
+            cause="updated" if crash.cause == "exit" and self._has_previous_image(vmid) else crash.cause,
             number=crash.number,
             time=record.time,
             guest=record.label,
@@ -283,6 +294,11 @@ class Crashes:
             program=program,
             output=output,
         )
+
+    def _has_previous_image(self, vmid: int) -> bool:
+        with contextlib.suppress(KvorumError):
+            return any(disk.flag(PREVIOUS) for disk in self._registry.config(vmid).unused.values())
+        return False
 
     def _left_off(self, record: CrashRecord, type: GuestType) -> Problem:
         vmid, node, program = record.vmid, self._registry.store.node, type.command

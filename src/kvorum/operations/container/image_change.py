@@ -22,6 +22,7 @@ from kvorum.container.inside import written
 from kvorum.container.templates import image_record, oci
 from kvorum.container.templates.image_record import Record
 from kvorum.container.volumes import ContainerVolumes, Mounted
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
@@ -201,7 +202,9 @@ class ImageChange:
             await until(lambda: manager.running(vmid) is None, on=[manager.changes], within_s=WATCH_S)
         hint = f"'pct logs {vmid}' shows its output"
         if crashed := manager.crashes.current(vmid):
-            raise GuestError(f"CT {vmid} {outcome}, but {crashed.crash.reason}; {hint}")
+            raise GuestError(f"CT {vmid} {outcome}, but {crashed.crash.reason}; {hint}").because(
+                ErrorCode.IMAGE_FAILED, vmid=vmid
+            )
         if manager.running(vmid) is None and manager.registry.owner(vmid) == manager.store.node:
             log.warn(f"CT {vmid} {outcome}, but has ended at once; {hint}")
 

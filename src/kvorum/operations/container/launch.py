@@ -107,6 +107,8 @@ class Applications:
             try:
                 if app.pull is not None:
                     await app.pull(log)
+                elif app.source.reference and "@" not in app.source.reference:
+                    log.line(f"using the earlier pull of {app.source.reference}; --refresh 1 pulls it anew")
                 image = await _create(ctx, app, log)
             finally:
                 self._taken.remove(vmid)

@@ -33,6 +33,7 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.lifecycle.container_runner import ContainerRunner
 from kvorum.lifecycle.manager import GuestManager
 from kvorum.network.vnets import stored
 from kvorum.operations.cluster_options import mac_prefix
@@ -117,7 +118,7 @@ class ImageFacts(TypedDict):
 
 
 class RunningImage(TypedDict):
-    """The image of a running container. All is empty while it is off, or if it has no OCI image."""
+    """The image of a running or crashed container. All is empty for any other, or without an OCI image."""
 
     reference: str
     file: str
@@ -150,6 +151,8 @@ async def running_image(ctx: Context, p: ContainerPath) -> RunningImage:
     if attachment is not None and ROOT in attachment.mounted and config.may_have_image:
         root = replace(attachment.mounted[ROOT], target="/")
         record = await image_roots.read_record(inside.tree_of(config, {ROOT: root}))
+    elif ctx.service(GuestManager).crashes.current(p.vmid):
+        record = ctx.service(ContainerRunner).last_image(config)
     if record is None:
         return RunningImage(reference="", file="", ports=[])
     return RunningImage(
