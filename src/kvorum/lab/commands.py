@@ -108,12 +108,17 @@ def up(
     if root and (servers or fresh):
         raise click.ClickException("Test servers can't boot from --root. Leave that option out.")
     package = None if root else find_deb(deb)
+    if deb == "auto" and not (package or root) and (nodes or servers):
+        raise click.ClickException(
+            "There is no package in dist/. Run `make deb` in the checkout, name a package with --deb, or use "
+            "--deb none for nodes without Kvorum."
+        )
     if package and deb == "auto" and (warning := outdated_warning(package)):
         click.echo(warning, err=True)
     roots = {"node": root, "plain": root} if root else cached_roots(lab_plan, package)
     if servers or fresh:
         click.echo("booting the test servers, which takes some minutes", err=True)
-    client.up(lab_plan, roots, page_port or None)
+    client.up(lab_plan, roots, page_port if page_port and (package or root) else None)
     if package:
         note_package(client.places, package)
     _print_status(client.status())

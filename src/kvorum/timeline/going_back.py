@@ -5,7 +5,11 @@ Each operation checks the caller's rights, and shuts the guest down and starts i
 
 from __future__ import annotations
 
-from kvorum.core.errors import Conflict, HandledBy, ParameterError
+import contextlib
+
+import msgspec
+
+from kvorum.core.errors import Conflict, HandledBy, KvorumError, ParameterError, PermissionDenied
 from kvorum.interface import Context, Work
 from kvorum.operations.container import restore as container_restore
 from kvorum.operations.restoring import RestoreOptions, Restoring
@@ -34,6 +38,22 @@ async def plan(ctx: Context, vmid: int, wishes: Wishes) -> tuple[Plan, Target, F
     return plan_of(timeline, target, wishes, facts), target, facts
 
 
+async def checked_plan(ctx: Context, vmid: int, wishes: Wishes) -> Plan:
+    """Returns the plan, with the operation's refusal if the caller lacks a right. Raises ``KvorumError``."""
+    made, target, facts = await plan(ctx, vmid, wishes)
+    if ctx.identity.is_root or made.way in ("replica", "switch"):
+        return made
+    # Only the operation knows all the rights that it needs. Its task changes nothing until it runs.
+    with contextlib.suppress(KvorumError):
+        try:
+            unused = await _operation(ctx, vmid, wishes, made, target, facts)
+        except PermissionDenied as error:
+            return msgspec.structs.replace(made, refusal=str(error), refusal_cause=error.cause)
+        if unused.on_skipped:
+            unused.on_skipped()
+    return made
+
+
 async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> Work:
     """Returns the task that carries out the plan with this digest. Raises ``KvorumError``."""
     made, target, facts = await plan(ctx, vmid, wishes)
@@ -43,6 +63,13 @@ async def work(ctx: Context, vmid: int, wishes: Wishes, digest: str | None) -> W
         raise Conflict(f"guest {vmid} has changed since the plan was made; look at the new plan")
     if made.way in ("replica", "switch"):
         raise HandledBy(made.node, *_request(ctx, vmid, made, target, wishes))
+    return await _operation(ctx, vmid, wishes, made, target, facts)
+
+
+async def _operation(
+    ctx: Context, vmid: int, wishes: Wishes, made: Plan, target: Target, facts: Facts
+) -> Work:
+    """Returns the task of the rollback or the restore that a plan names."""
     if name := target.entry.snapshot:
         extras = requests.Extras(
             shuts_down=made.says(Code.SHUT_DOWN), keeps_present=bool(made.keep),

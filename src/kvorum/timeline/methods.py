@@ -76,8 +76,7 @@ async def deleted_guests(ctx: Context, p: NoParameters) -> DeletedGuests:
 @method("GET", _GO_BACK, permission=Privilege("/vms/{vmid}", "VM.Audit"), protected=True)
 async def plan(ctx: Context, p: PlanParameters) -> Plan:
     """Get the plan for going back to an earlier state: what is kept, what is lost, and what else happens."""
-    made, *_ = await going_back.plan(ctx, p.vmid, p.wishes())
-    return made
+    return await going_back.checked_plan(ctx, p.vmid, p.wishes())
 
 
 @method("POST", _GO_BACK, permission=Privilege("/vms/{vmid}", "VM.Audit"), protected=True, task=True)

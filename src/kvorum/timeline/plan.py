@@ -14,6 +14,7 @@ from typing import Literal
 
 import msgspec
 
+from kvorum.core.error_codes import Cause
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.plain_text import listed
 from kvorum.guests import snapshot_tree as tree
@@ -162,6 +163,9 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True):
     """The nodes on which the guest may still run. Going back needs ``source-is-off`` for them."""
     digest: str = ""
     """Stands for this plan in the request that carries it out."""
+    refusal: str | None = None
+    """Names a privilege that the caller lacks for this plan."""
+    refusal_cause: Cause | None = None
 
     def says(self, code: Code) -> bool:
         """Returns whether the plan has a sentence."""

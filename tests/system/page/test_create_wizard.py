@@ -117,3 +117,10 @@ def test_the_short_dialog_uploads_an_iso_image_and_admits_that_it_is_unknown(pag
     chooser.value.set_files({"name": "new.iso", "mimeType": "text/plain", "buffer": b"CD001"})
     expect(page.locator("#field-image")).to_have_value("local:iso/new.iso")
     expect(page.get_by_role("dialog")).to_contain_text("does not recognize this image")
+
+
+def test_the_wizard_keeps_the_name_from_the_short_dialog(page: Page) -> None:
+    page.get_by_role("button", name="Create VM", exact=True).click()
+    page.locator("#field-name").fill("shop")
+    page.get_by_role("button", name="Choose every setting").click()
+    expect(page.locator(".kv-wizard-box").get_by_label("Name", exact=True)).to_have_value("shop")

@@ -283,6 +283,12 @@ async def test_each_way_needs_the_rights_of_its_operation(three_nodes):
         with pytest.raises((PermissionDenied, KvorumError), match=r"Permission check|has no state"):
             await nodes.call("POST", PATH, {"state": entry["id"]}, user="anna@pve")
     assert len(before) == 3 and await entries(nodes) == before
+    await nodes.call("PUT", "/access/acl", {"path": "/vms/100", "users": "anna@pve", "roles": "PVEVMUser"})
+    for entry in (each for each in before if each["kind"] in ("snapshot", "backup")):
+        made = await nodes.call("GET", PATH, {"state": entry["id"]}, user="anna@pve")
+        with pytest.raises(PermissionDenied) as refused:
+            await nodes.call("POST", PATH, {"state": entry["id"], "digest": made["digest"]}, user="anna@pve")
+        assert made["refusal_cause"] == refused.value.cause, "the plan says so first"
 
 
 async def test_without_space_the_plan_says_first_that_the_present_state_is_lost(three_nodes):

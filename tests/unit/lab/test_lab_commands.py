@@ -112,3 +112,11 @@ def test_a_package_that_was_built_anew_since_the_labs_start_causes_a_warning(tmp
     assert replaced_warning(places) is None
     package.write_text("second build")
     assert f"the nodes have an earlier build of {package}" in (replaced_warning(places) or "")
+
+
+def test_a_lab_without_a_package_needs_the_users_word(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("kvorum.lab.needs.missing", lambda host: "")
+    monkeypatch.setattr("kvorum.lab.commands.cached_roots", lambda *_: pytest.fail("the lab has started"))
+    done = run(tmp_path, "up")
+    assert done.exit_code == 1 and "--deb none" in done.output

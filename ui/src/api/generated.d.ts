@@ -96,7 +96,16 @@ export interface Answers {
       NeedTFA?: number;
     };
   };
-  "PUT /access/password": { data: null };
+  "PUT /access/password": {
+    data: {
+      username: string;
+      ticket: string;
+      CSRFPreventionToken: string;
+      cap?: { [key: string]: { [key: string]: number } };
+      clustername?: string;
+      NeedTFA?: number;
+    } | null;
+  };
   "GET /access/permissions": { data: { [key: string]: { [key: string]: number } } };
   "GET /access/roles": {
     data: Array<{
@@ -119,8 +128,31 @@ export interface Answers {
       enable: 0 | 1;
     }>;
   };
-  "POST /access/tfa/{}": { data: { id: string; challenge?: string; recovery?: Array<string> } };
-  "DELETE /access/tfa/{}/{}": { data: null };
+  "POST /access/tfa/{}": {
+    data: {
+      "kvorum-ticket"?: {
+        username: string;
+        ticket: string;
+        CSRFPreventionToken: string;
+        cap?: { [key: string]: { [key: string]: number } };
+        clustername?: string;
+        NeedTFA?: number;
+      };
+      id: string;
+      challenge?: string;
+      recovery?: Array<string>;
+    };
+  };
+  "DELETE /access/tfa/{}/{}": {
+    data: {
+      username: string;
+      ticket: string;
+      CSRFPreventionToken: string;
+      cap?: { [key: string]: { [key: string]: number } };
+      clustername?: string;
+      NeedTFA?: number;
+    } | null;
+  };
   "GET /access/tfa/{}/{}": {
     data: {
       id: string;
@@ -1713,6 +1745,14 @@ export interface Answers {
     }>;
   };
   "GET /kvorum/cluster/fingerprint": { data: string };
+  "GET /kvorum/cluster/forward-preview": {
+    data: {
+      warnings: Array<string>;
+      warning_causes: {
+        [key: string]: { code: string; values: { [key: string]: string | number } };
+      };
+    };
+  };
   "GET /kvorum/cluster/forwards": {
     data: Array<{
       port: number;
@@ -1724,6 +1764,8 @@ export interface Answers {
       address?: string;
       reach?: string;
       trouble?: string;
+      blocked?: string;
+      "blocked-cause"?: { code: string; values: { [key: string]: string | number } };
     }>;
   };
   "POST /kvorum/cluster/forwards": {
@@ -1737,6 +1779,8 @@ export interface Answers {
       address?: string;
       reach?: string;
       trouble?: string;
+      blocked?: string;
+      "blocked-cause"?: { code: string; values: { [key: string]: string | number } };
     };
   };
   "DELETE /kvorum/cluster/forwards/{}": { data: null };
@@ -1754,6 +1798,8 @@ export interface Answers {
         address?: string;
         reach?: string;
         trouble?: string;
+        blocked?: string;
+        "blocked-cause"?: { code: string; values: { [key: string]: string | number } };
       }>;
     }>;
   };
@@ -1918,6 +1964,8 @@ export interface Answers {
         address?: string;
         reach?: string;
         trouble?: string;
+        blocked?: string;
+        "blocked-cause"?: { code: string; values: { [key: string]: string | number } };
       }>;
     }>;
   };
@@ -1957,6 +2005,8 @@ export interface Answers {
         address?: string;
         reach?: string;
         trouble?: string;
+        blocked?: string;
+        "blocked-cause"?: { code: string; values: { [key: string]: string | number } };
       }>;
     };
   };
@@ -2488,6 +2538,8 @@ export interface Answers {
       start?: 0 | 1;
       confirm_off: Array<string>;
       digest: string;
+      refusal?: string;
+      refusal_cause?: { code: string; values: { [key: string]: string | number } };
     };
   };
   "POST /kvorum/guests/{}/go-back": { data: string };
@@ -2634,7 +2686,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2660,7 +2712,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2678,7 +2730,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2830,7 +2882,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2856,7 +2908,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2874,7 +2926,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2936,7 +2988,7 @@ export interface Answers {
     data: {
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2962,7 +3014,7 @@ export interface Answers {
     data: Array<{
       direction: "in" | "out" | "forward";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;
@@ -2980,7 +3032,7 @@ export interface Answers {
       card?: string;
       action: "ACCEPT" | "DROP" | "REJECT";
       by: {
-        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers";
+        why: "rule" | "broken-rule" | "policy" | "management" | "blacklist" | "macfilter" | "ipfilter" | "dhcp" | "ndp" | "radv" | "cluster" | "joining" | "server" | "acme" | "loopback" | "control" | "established" | "malformed" | "synflood" | "off-cluster" | "off-node" | "off-guest" | "off-card" | "no-rules" | "network" | "private-node" | "private-closed" | "private-no-way-out" | "private-inbound" | "private-source" | "private-ipv6" | "vxlan-peers" | "forwarded";
         file?: "cluster" | "host" | "guest";
         pos?: number;
         group?: string;

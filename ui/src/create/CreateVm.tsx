@@ -15,12 +15,12 @@ interface Props {
 }
 
 export function CreateVm(props: Props) {
-  const [wizard, setWizard] = useState<Pick<Props, "node" | "source"> | undefined>(
+  const [wizard, setWizard] = useState<(Pick<Props, "node" | "source"> & { name?: string }) | undefined>(
     props.source === undefined || isIso(props.source) ? undefined : props,
   );
   return wizard ? (
-    <CreateWizard {...props} node={wizard.node} source={wizard.source} />
+    <CreateWizard {...props} node={wizard.node} source={wizard.source} name={wizard.name} />
   ) : (
-    <LaunchDialog {...props} onWizard={(node, source) => setWizard({ node, source })} />
+    <LaunchDialog {...props} onWizard={(node, source, name) => setWizard({ node, source, name })} />
   );
 }

@@ -47,19 +47,22 @@ export default function CreateWizard({
   cluster,
   node,
   source,
+  name = "",
   onClose,
 }: {
   cluster: Cluster;
   node: string;
   /** The ISO image or disk image that the VM is made from. */
   source?: string;
+  /** The name that the user has typed into the short dialog. */
+  name?: string;
   onClose: () => void;
 }) {
   const t = useText();
   const { follow } = useTaskFocus();
   const [step, setStep] = useState<Step>("general");
   const [start, setStart] = useState(false);
-  const [entered, setDraft] = useState<Draft>(() => initialDraft(node, source));
+  const [entered, setDraft] = useState<Draft>(() => ({ ...initialDraft(node, source), name }));
   const draft = useProposedBridge(entered);
   // Each chosen image proposes its system once, so that the user can still choose another one.
   const { isos, isPending } = useIsos(draft.node);

@@ -37,7 +37,7 @@ interface Props {
   node: string;
   /** The ISO image that is chosen at first. */
   source?: string;
-  onWizard: (node: string, iso: string | undefined) => void;
+  onWizard: (node: string, iso: string | undefined, name: string | undefined) => void;
   onClose: () => void;
 }
 
@@ -91,7 +91,11 @@ export function LaunchDialog({ cluster, node: firstNode, source, onWizard, onClo
       <div>
         <p>
           {l.intro}{" "}
-          <Button variant="link" isInline onClick={() => onWizard(node, isIso(image) ? image : undefined)}>
+          <Button
+            variant="link"
+            isInline
+            onClick={() => onWizard(node, isIso(image) ? image : undefined, edits.name)}
+          >
             {l.wizard}
           </Button>
         </p>

@@ -45,7 +45,14 @@ export const deLists: Shape<typeof enLists> = {
       create: "neue anlegen",
       account: "2fa mfa tfa totp otp passkey yubikey passwort",
     },
-    timelineKeywords: "snapshots sicherungen backups wiederherstellen rollback",
+    guestKeywords: {
+      summary: "aktualisieren update upgrade image",
+      timeline:
+        "snapshots sicherungen backups wiederherstellen rollback zurücksetzen zurückkehren rückgängig",
+      hardware: "arbeitsspeicher speicher ram cpu kerne festplatte cd iso netzwerkkarte",
+      resources: "arbeitsspeicher speicher ram swap cpu kerne festplatte einhängepunkt",
+      options: "name umbenennen boot autostart variablen",
+    },
     nodeKeywords: {
       disks: "smart s.m.a.r.t. festplatten platten ssd hdd nvme raid verschleiß",
       network: "vlan bridge bond lacp netzwerkkarte gateway mtu",

@@ -45,8 +45,15 @@ export const enLists = {
       create: "new",
       account: "2fa mfa tfa totp otp passkey yubikey password",
     },
+    /** The same for the tabs of a guest. Only a container's summary is found by its words. */
+    guestKeywords: {
+      summary: "update upgrade image",
+      timeline: "snapshots backups restore rollback go back undo",
+      hardware: "memory ram cpu cores disk cd iso network card",
+      resources: "memory ram swap cpu cores disk mount",
+      options: "name rename boot autostart variables",
+    },
     /** The same for the tabs of a node. */
-    timelineKeywords: "snapshots backups restore rollback",
     nodeKeywords: {
       disks: "smart s.m.a.r.t. ssd hdd nvme raid wear wipe",
       network: "vlan bridge bond lacp nic gateway mtu",

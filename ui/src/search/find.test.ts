@@ -126,3 +126,17 @@ test("a migration can name its target, which is never the VM's own node", () => 
   expect(search("db nach n1 migrieren", { t: de })).toEqual(["Migrieren…|1000 db nach n1"]);
   expect(search("migrate db to n2")).toEqual([]);
 });
+
+test.each([
+  ["go back web", "Timeline"],
+  ["memory web", "Hardware"],
+  ["memory notes", "Resources"],
+  ["update notes", "Summary"],
+])("%s leads to the guest's tab that does it", (text, tab) => {
+  const guests = [vm(100, "web", "n1"), vm(200, "notes", "n1", { id: "lxc/200", type: "lxc" })];
+  const own = readCluster(
+    [{ type: "node", id: "node/n1", name: "n1", nodeid: 1, online: 1, ip: "" }],
+    guests,
+  );
+  expect(search(text, { cluster: own })[0]).toContain(tab);
+});

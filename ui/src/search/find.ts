@@ -203,6 +203,7 @@ function* migrations(words: string[], scope: Scope): Iterable<Result> {
 
 /** Finds the actions and tabs of guests, as in "migrate web". Only what the user can do now is offered. */
 function* guestTasks(words: string[], { cluster, may, hiddenTabs, t }: Scope): Iterable<Result> {
+  const keywords: Readonly<Partial<Record<string, string>>> = t.search.guestKeywords;
   const rests = new Map<string, string[] | undefined>();
   const matches = (name: string, guest: Guest, needsName = false) => {
     if (!rests.has(name)) rests.set(name, withoutName(words, name));
@@ -220,10 +221,13 @@ function* guestTasks(words: string[], { cluster, may, hiddenTabs, t }: Scope): I
       )
         yield { label: t.guest[action], detail, subject: guest, target: { guest, action } };
     }
-    for (const tab of guestTabs(guest.type).slice(1)) {
+    for (const tab of guestTabs(guest.type).slice(guest.type === "lxc" ? 0 : 1)) {
       const route = { view: "guest", vmid: guest.vmid, tab } as const;
-      const name = tab === "timeline" ? `${t.tab[tab]} ${t.search.timelineKeywords}` : t.tab[tab];
-      if (matches(name, guest) && !hiddenTabs.has(tab) && maySee(route, may))
+      // Words such as "disk" also name other things, so they need a guest's name.
+      const name = `${t.tab[tab]} ${keywords[tab] ?? ""}`;
+      const isFound =
+        matches(name, guest, tab !== "timeline") || (tab !== "summary" && matches(t.tab[tab], guest));
+      if (isFound && !hiddenTabs.has(tab) && maySee(route, may))
         yield { label: t.tab[tab], detail, subject: guest, target: { route } };
     }
   }

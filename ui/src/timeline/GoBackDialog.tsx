@@ -3,6 +3,7 @@
 import { useState, type ReactNode } from "react";
 import { Alert } from "@patternfly/react-core";
 import { goBack, usePlan, type Effect, type Wishes } from "../api/timeline";
+import { useSentence } from "../errors/sentences";
 import { StorageField } from "../hardware/drives";
 import { useGoBackText } from "../i18n/goBack";
 import { useLanguage } from "../i18n/text";
@@ -37,6 +38,7 @@ export function GoBackDialog({ vmid, guest, wishes, children, more, onClose }: P
   const [confirmed, setConfirmed] = useState("");
   const wanted = { ...wishes, ...chosen };
   const { data: plan, error, isFetching, refetch } = usePlan(vmid, wanted);
+  const refusal = useSentence(plan?.refusal_cause) ?? plan?.refusal;
   const suspects = plan?.confirm_off.join(", ") ?? "";
   const submit = async (digest: string) => {
     const isDone = await attempt(async () => follow(await goBack(vmid, wanted, digest, suspects !== "")));
@@ -53,7 +55,9 @@ export function GoBackDialog({ vmid, guest, wishes, children, more, onClose }: P
       attempt={state}
       submit={plan?.way === "switch" && plan.start ? g.startOn(plan.node) : g.submit}
       danger={plan !== undefined && plan.loses.length + plan.confirm_off.length > 0}
-      ready={plan !== undefined && !error && !isFetching && (suspects === "" || confirmed === suspects)}
+      ready={
+        plan !== undefined && !error && !refusal && !isFetching && (suspects === "" || confirmed === suspects)
+      }
       onSubmit={() => void submit(plan?.digest ?? "")}
       onClose={onClose}
       more={more}
@@ -62,6 +66,7 @@ export function GoBackDialog({ vmid, guest, wishes, children, more, onClose }: P
       {(!plan || error) && <Loading error={error} />}
       {plan && !error && (
         <>
+          {refusal && <Alert isInline variant="warning" title={refusal} />}
           {plan.loses.map((each) => (
             <Alert key={each.code} isInline variant="warning" title={sentence(each)} />
           ))}

@@ -151,9 +151,9 @@ function Details({ entry, more, now }: { entry: Entry; more: Parts; now: number 
       });
   const disks = copy ? missingDisks(copy) : [];
   const quiet = line([
-    entry.notes,
+    entry.job === undefined && entry.notes, // a job's own note is English
     entry.expires && l.beforeGoingBack(dateAndTime(entry.expires, language)),
-    entry.job !== undefined && l.scheduled,
+    entry.job !== undefined && l.scheduled(entry.job),
     entry.memory && t.snapshots.withMemory,
     ...more,
     copy?.origin && !["job", "set-aside"].includes(copy.origin) && c.origins[copy.origin],
