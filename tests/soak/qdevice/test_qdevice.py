@@ -189,6 +189,15 @@ def test_the_setup_starts_a_disabled_qnetd(pair: Cluster) -> None:
 
 
 @needs_qdevice
+def test_a_setup_takes_a_second_vote_back(pair: Cluster) -> None:
+    pair.run_ok("n1", "pvecm", "qdevice", "remove")
+    pair.run_ok("n1", "pvecm", "votes", "n1", "2")
+    output = set_up(pair, "--hostkey", host_key(pair))
+    assert "n1 has 2 votes, but the QDevice needs one vote" in output and "3 votes, quorum 2" in output
+    wait_for_qdevice_vote(pair, *NODES)
+
+
+@needs_qdevice
 def test_a_qdevice_that_is_a_guest_of_the_cluster_causes_a_warning(pair: Cluster) -> None:
     device = f"$(ip -o -4 addr show to {QNETD} | cut -d' ' -f2)"
     mac = pair.run_ok("p1", "sh", "-c", f"cat /sys/class/net/{device}/address").strip()
