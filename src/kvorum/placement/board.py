@@ -130,6 +130,11 @@ class Board:
         """The board that also has the nodes in maintenance."""
         return self._wide or self
 
+    @property
+    def has_watchdog(self) -> bool:
+        """Whether any node has a watchdog. A node has none while it boots or shuts down."""
+        return not self._without_watchdog.issuperset(self.nodes)
+
     def without(self, node: str) -> Board:
         """Returns a copy of the board without ``node``, as if that node had failed."""
         board = copy.copy(self)

@@ -124,7 +124,7 @@ class Facts:
     away: Mapping[str, Absence] = field(default_factory=dict)
     """The nodes that are off as planned."""
     resting: Collection[str] = ()
-    """The same with the sleepers that are awake. Empty while a node has failed."""
+    """The same with the sleepers that are awake, and the nodes that start. Empty while a node has failed."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -17,6 +17,7 @@ from typing import Generic, TypeVar
 
 from kvorum.backup.jobs import backup_jobs, coverage, overdue
 from kvorum.backup.restore_test.isolation import is_test_vm
+from kvorum.cluster import planned
 from kvorum.cluster.quorum import Shape
 from kvorum.core import clock
 from kvorum.core.calendar_event import CalendarEvent
@@ -128,7 +129,10 @@ class Verdicts:
         records, online = self._records.of(store.read(overdue.FILE)), {store.node, *membership.online}
         has_peers, facts = len(membership.nodes) > 1, []
         away = absences.planned(store)
-        resting = () if absences.lost(store) else {*away, *absences.sleepers(store)}
+        starting = planned.starting(store)
+        if starting and planned.indispensable(store, starting):  # their start will not mend that
+            starting = set()
+        resting = () if absences.lost(store) else {*away, *absences.sleepers(store), *starting}
         for vmid in vmids:
             if vmid not in owner_of or is_test_vm(vmid) or (file := store.read(paths[str(vmid)])) is None:
                 continue

@@ -120,3 +120,9 @@ def test_a_resource_in_error_is_left_alone() -> None:
     status, facts = cluster({"vm:1": ("n1", 1)})
     failed = ManagerStatus({"vm:1": Status(State.ERROR, "n1")}, status.nodes)
     assert outlook(failed, facts, "n1").moves == {}
+
+
+def test_a_node_without_a_watchdog_is_no_matter_of_rules() -> None:
+    status, facts = cluster({"vm:1": ("n1", 6)}, nodes=2)
+    booting = replace(facts, nodes={**facts.nodes, "n2": replace(facts.nodes["n2"], has_watchdog=False)})
+    assert outlook(status, booting, "n1").shortages["vm:1"].code is Cause.ALONE

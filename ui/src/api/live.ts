@@ -10,7 +10,17 @@ import { ApiError, call, type Parameters, type Verb } from "./client";
 import { pollMs } from "./feed";
 import { HeldFigures } from "./figures";
 import { guestPath, nodePath, type GuestPath, type GuestPlace } from "./paths";
-import { isPolled, liveData, outdate, outdateBy, POLL_MS, readQuery, useQuery, type Live } from "./query";
+import {
+  GUEST_RETRIES,
+  isPolled,
+  liveData,
+  outdate,
+  outdateBy,
+  POLL_MS,
+  readQuery,
+  useQuery,
+  type Live,
+} from "./query";
 import { expectNewKeys } from "./session";
 import type { ServerEvent } from "./sse";
 import { listen, useFeed } from "./stream";
@@ -28,12 +38,6 @@ const BACKUP_POLL_MS = 2_000;
 /** How long new statistics wait before they are drawn. */
 const FIGURES_MS = 1000;
 export const REALMS_KEY = "realms";
-/**
- * How often a failed request about a guest is retried.
- * During a migration, the guest's node may briefly be unknown.
- */
-const GUEST_RETRIES = 4;
-const GUEST_RETRY_MS = 700;
 
 /** Waits until an answer that has just been outdated is back, even if no view shows it now. */
 export async function reread(queryKey: readonly unknown[]): Promise<void> {
@@ -345,7 +349,6 @@ export function useGuest<T>(
 const ofGuest = (vmid: number) => [on.guestFile(vmid), on.guestState(vmid)] as const;
 
 const RETRY_ELSEWHERE = {
-  retryDelay: GUEST_RETRY_MS,
   retry: (tries: number) => {
     void outdate({ queryKey: ["resources"] });
     return tries < GUEST_RETRIES;

@@ -35,6 +35,14 @@ test("an event outdates the answers that have declared its topic, and no others"
   expect(outdated).toEqual(["quorum"]);
 });
 
+test("an outdated error is forgotten if no view shows it", async () => {
+  const queryFn = () => Promise.reject(new Error("the guest is now on n2"));
+  await readQuery({ queryKey: ["config"], changedBy: [on.guestState(100)], queryFn }).catch(() => undefined);
+  expect(liveData.getQueryState(["config"])?.status).toBe("error");
+  await outdateBy(new Set([on.guestState(100)]));
+  expect(liveData.getQueryState(["config"])).toBeUndefined();
+});
+
 /** These ways to the cache don't ask for `changedBy`. */
 const UNDECLARED = /from "@tanstack\/|liveData\s*\.(query|\w*[fF]etchQuery|ensureQueryData)\(/;
 

@@ -4,6 +4,7 @@
  */
 
 import * as cache from "@tanstack/react-query";
+import { ApiError } from "./client";
 import { pollMs } from "./feed";
 import { useFeed } from "./stream";
 import { on, type ChangedBy, type Topic } from "./topics";
@@ -14,6 +15,12 @@ export { keepPreviousData } from "@tanstack/react-query";
 export const POLL_MS = 10_000;
 /** The same for an answer whose events don't arrive, because the stream has failed. */
 const WITHOUT_EVENTS_MS = 30_000;
+/**
+ * How often a failed request about a guest is retried.
+ * During a migration, the guest's node may briefly be unknown.
+ */
+export const GUEST_RETRIES = 4;
+const GUEST_RETRY_MS = 700;
 
 declare module "@tanstack/react-query" {
   interface Register {
@@ -28,7 +35,10 @@ export type Query<T> = Omit<cache.UseQueryOptions<T>, "meta"> & { changedBy: Cha
 export const liveData = new cache.QueryClient({
   defaultOptions: {
     queries: {
-      retry: false,
+      // The guest's row brings its new node in a moment, and the query then asks that node.
+      retry: (tries, error) =>
+        tries < GUEST_RETRIES && error instanceof ApiError && error.coded?.code === "guest-moved",
+      retryDelay: GUEST_RETRY_MS,
       staleTime: 1000,
       refetchOnWindowFocus: false,
       // By default, requests pause while the browser thinks that it is offline. The node may still answer.
@@ -68,6 +78,10 @@ export function readQuery<T>({
 
 /** Marks answers as outdated, and requests the visible ones again. */
 export function outdate(filters: cache.QueryFilters): Promise<void> {
+  // A view that opens later would show an old error until its request is answered.
+  for (const query of liveData.getQueryCache().findAll(filters))
+    if (query.state.status === "error" && query.getObserversCount() === 0)
+      liveData.getQueryCache().remove(query);
   // The cache doesn't repeat a first or unwatched request that is under way, though it may miss the change.
   for (const query of liveData.getQueryCache().findAll({ ...filters, fetchStatus: "fetching" })) {
     if (query.state.data !== undefined && query.isActive()) continue;

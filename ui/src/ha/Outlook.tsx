@@ -108,7 +108,7 @@ function NoMajority({ row, armed }: { row: NodeOutlook; armed: readonly ArmedNod
   if (!losesMajority(row)) return null;
   const others = armed.filter(({ name }) => name !== row.node);
   return (
-    <p className="kv-bad">
+    <p className="kv-late">
       {row.quorate ? t.ha.outlook.fewAgents : t.ha.outlook.noMajority}{" "}
       {others.length > 0 && withoutQuorumText(others, t)}
     </p>

@@ -5,6 +5,7 @@
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
+import { ApiError } from "../api/client";
 import { isBuffered } from "../api/feed";
 import { useConfiguredNodes, useQuorum } from "../api/live";
 import { useSession } from "../api/session";
@@ -43,11 +44,13 @@ export function Banners({ cluster, silent, failure, status }: Props) {
   const session = useSession();
   const [isRescuing, setRescuing] = useState(false);
   const mayRescue = session.state === "in" && session.user === "root@pam";
+  // A refused ticket is either renewed, or the login says why it is not.
+  const isRenewing = failure instanceof ApiError && failure.status === 401;
   const lacksNodes = cluster.nodes.some(({ state }) => state !== "online");
   return (
     <div className="kv-banners" aria-live="polite">
       {silent && <NoAnswer cluster={cluster} />}
-      {failure && !silent && <ReadFailure error={failure} />}
+      {failure && !silent && !isRenewing && <ReadFailure error={failure} />}
       {buffered && !failure && !silent && (
         <Alert isInline variant="info" title={t.held.title}>
           {t.held.text}

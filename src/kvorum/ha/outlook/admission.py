@@ -183,6 +183,8 @@ def _find_shortage(board: Board, sid: str) -> Finding:
     """Returns why no other node can take a resource."""
     if not board.nodes:
         return Finding(Cause.ALONE, "No other node is online and runs HA.")
+    if not board.has_watchdog:
+        return Finding(Cause.ALONE, "No other node runs HA with a watchdog.")
     disk_nodes = board.with_disks(sid)
     if disk_nodes is not None and not disk_nodes & board.nodes.keys():
         return Finding(Cause.REPLICA, f"{NO_REPLICA} {board.obstacle(sid)}".rstrip())
