@@ -34,7 +34,8 @@ OTHER_POSTS = {
         enableHaOn enrollEfiKeys goBack installUpdates joinCluster keepTrial leaveCluster migrate moveDisk
         moveToVirtio power powerNode recoverFrom refreshLists refreshUpdates releaseCluster repairStorage
         revertImage runJob runOn sendProblemsTo setMaintenance setOwnAddress setUpDevice setVotes
-        setHeartbeat shutDownCluster sleepNode startUpdate steer syncNow unlockGuest updateImage wakeNode""",
+        leaveOff setHeartbeat shutDownCluster sleepNode startUpdate steer syncNow unlockGuest updateImage
+        wakeNode""",
     "It fetches a file, a package or a certificate.": """
         beginUpload download downloadTemplate fetchImage installCertificate installReader orderCertificate
         pullImage renewCertificate uploadPackage""",
