@@ -8,6 +8,7 @@ from ipaddress import ip_address
 from pathlib import Path
 from unittest.mock import AsyncMock, Mock
 
+import msgspec
 import pytest
 from memory_store import MemoryStore
 
@@ -18,6 +19,7 @@ from kvorum.firewall.document import Level
 from kvorum.firewall.isolated import Isolation
 from kvorum.firewall.kernel import Kernel
 from kvorum.firewall.last_good import Chooser, Texts
+from kvorum.firewall.loader import KEY as ADDRESSES_KEY
 from kvorum.firewall.loader import Loader
 from kvorum.firewall.methods import in_force
 from kvorum.firewall.methods.names import ReferenceFilter, list_references
@@ -31,7 +33,7 @@ from kvorum.network.vnets import config, ipam, model
 from kvorum.network.vnets.forwards import Forward
 from kvorum.network.vnets.isolation import Nodes
 from kvorum.network.vnets.stored import Report
-from kvorum.store import Edit
+from kvorum.store import Edit, Member, Membership
 
 IN, OUT = Direction.IN, Direction.OUT
 ON = "[OPTIONS]\nenable: 1\n"
@@ -139,6 +141,22 @@ async def test_the_ip_filter_follows_a_cards_lease(node: Node) -> None:
     assert "{ 10.77.0.9 }" in node.kernel.load.call_args.args[0]
     await node.write(ipam.FILE, "damaged")
     assert [str(each) for each in node.loader.plan.cards["tap100i0"].card.addresses] == ["10.77.0.9"]
+
+
+async def test_the_gateway_trusts_only_a_node_that_filters_the_forwards_itself(node: Node) -> None:
+    await node.write("firewall/cluster.fw", f"{ON}[RULES]\nIN DROP -p tcp -dport 8080\n")
+    await node.write("sdn/forwards.cfg", "forward: tcp-8080\n\tguest 100\n")
+    assert "ct original proto-dst 8080" in node.kernel.load.call_args.args[0]
+    assert node.loader.needs.relays == ()
+    node.store.set_membership(
+        Membership("lab", (Member("n1", 1, "", True), Member("n2", 2, "", True)), True, 1)
+    )
+    node.store.publish_for("n2", ADDRESSES_KEY, msgspec.msgpack.encode(["192.0.2.2"]))
+    await node.loader.sync()
+    assert node.loader.needs.relays == ()
+    node.store.publish_for("n2", needs.RELAY_KEY, b"1")
+    await node.loader.sync()
+    assert [str(each) for each in node.loader.needs.relays] == ["192.0.2.2"]
 
 
 def test_a_vm_in_a_network_with_dhcp_is_taken_to_need_it() -> None:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.core.errors import ParameterError
+from kvorum.core.errors import ParameterError, check_node
 from kvorum.guests.container_config import ContainerConfig
 from kvorum.guests.vm_config import VmConfig
 from kvorum.interface.decode import Decoder
@@ -56,3 +56,10 @@ def test_a_method_that_quotes_a_parser_passes_its_code_on() -> None:
     except ValueError as error:
         refusal = ParameterError({"port": f"{error}; try again", "vmid": "is something else"})
     assert codes(refusal) == {"port": "wrong-form"}
+
+
+@pytest.mark.xfail(strict=True, reason="most refusals that a method words itself have no code yet")
+def test_a_methods_own_refusal_has_a_code() -> None:
+    with pytest.raises(ParameterError) as refused:
+        check_node("n9", ("n1", "n2"))
+    assert "node" in refused.value.causes
