@@ -139,7 +139,7 @@ class Home:
         """Go to a sleeper's time, and wait for its packet."""
         absence = absences.read(self.store, name)
         assert absence is not None and self.packets == []
-        await self.jump(absence.until - time.time())
+        await self.jump(absence.packet_at - time.time())
         await self.live_until(lambda: self.packets)
 
     async def wake(self, name: str) -> None:

@@ -2,6 +2,7 @@
 
 from kvorum.interface.file_entries import WHOLE_FILE
 from kvorum.node import datacenter, node_config
+from kvorum.node.sleep import ways
 from kvorum.store import absences
 from kvorum.store.cluster_files import ClusterFile, Listed
 
@@ -18,4 +19,5 @@ FILES = (
         lists=(Listed("/nodes/{node}/config", WHOLE_FILE),),
     ),
     ClusterFile(absences.path("{node}")),
+    ClusterFile(ways.path("{node}")),
 )

@@ -36,6 +36,13 @@ class Kind(StrEnum):
     SLEEP = "sleep"
 
 
+class Way(StrEnum):
+    """What switches a sleeping node on."""
+
+    CLOCK = "clock"
+    PACKET = "packet"
+
+
 class Absence(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """One planned absence. Times are in Unix seconds. **A stored format:** only add fields."""
 
@@ -53,6 +60,15 @@ class Absence(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The age of the node's replicas when it left: the time of each job's newest restore point."""
     backups: Mapping[str, Mapping[int, _Time]] = {}
     """The same for backups: the time of each guest's newest one, by storage."""
+    testing: Way | None = None
+    """The way of waking that this sleep tests. The other way is the fallback, and comes only at ``until``."""
+    tested_at: _Time = 0
+    """When the tested way wakes the node."""
+
+    @property
+    def packet_at(self) -> int:
+        """When the other nodes send the wake-on-LAN packet."""
+        return self.tested_at if self.testing is Way.PACKET else self.until
 
     def excuses(self, now: float) -> bool:
         """Returns whether the node may be off now."""

@@ -141,10 +141,17 @@ async def test_the_test_of_the_waking_tells_its_result(home: Home) -> None:
     upid = await cluster.call("POST", SLEEP("n3"), {"wake": "03:00"})
     await home.obey("n3")
     assert home.alarms == [120] and node_config.option(home.store, "n3", "wakeonlan") == MAC
+    await home.live(130)
+    assert home.packets == [], "the clock is tested alone"
+    await home.wake("n3")
+    await home.live_until(lambda: "n3" in home.orders)
+    await home.obey("n3")
+    assert home.alarms == [120, 600], "the clock is only the packet's fallback"
     await home.until_due("n3")
     await home.wake("n3")
     task = await cluster.wait(upid)
-    assert task.succeeded and "n3 has woken" in task.log and "no quorum until n3 has booted" in task.log
+    assert task.status == "OK" and "n3 has woken by its clock and by wake-on-LAN" in task.log
+    assert "no quorum until n3 has booted" in task.log
     await home.live_until(lambda: "n3" in home.orders)
     assert absences.moment(absences.planned(home.store)["n3"].until).endswith("03:00")
     await home.obey("n3")
@@ -153,8 +160,34 @@ async def test_the_test_of_the_waking_tells_its_result(home: Home) -> None:
     await home.live_until(lambda: absences.read(home.store, "n3") is None)
     upid = await cluster.call("POST", SLEEP("n3"), {"test": 1})
     await home.obey("n3")
-    await home.jump(LATE_S + 130)
+    await home.jump(LATE_S + 130 + 480)
     assert "n3 has not woken" in (await cluster.wait(upid)).status
+
+
+@pytest.mark.parametrize(
+    ("failing", "working"), [("clock", "wake-on-LAN"), ("packet", "its clock"), ("no card", "its clock")]
+)
+async def test_a_way_that_does_not_wake_the_node_is_named(home: Home, failing: str, working: str) -> None:
+    cluster = home.cluster
+    if failing == "no card":
+        home.armed = home.armed._replace(wakeonlan="")
+    upid = await cluster.call("POST", SLEEP("n3"), {"wake": "03:00"})
+    await home.obey("n3")
+    await (home.until_due("n3") if failing == "clock" else home.jump(130))
+    await home.wake("n3")
+    if failing == "packet":
+        await home.live_until(lambda: "n3" in home.orders)
+        await home.obey("n3")
+        await home.jump(610)
+        await home.wake("n3")
+    task = await cluster.wait(upid)
+    assert task.status.startswith("WARNINGS") and f"n3 has woken by {working}. " in task.log
+    codes = [note["code"] for note in (await cluster.call("GET", SLEEP("n3")))["notes"]]
+    assert [code for code in codes if "fails" in code] == [
+        "clock-fails" if failing == "clock" else "packet-fails"
+    ]
+    await home.live_until(lambda: "n3" in home.orders)
+    assert absences.planned(home.store)["n3"].testing is None
 
 
 async def test_a_failure_wakes_the_sleeper_and_ha_uses_its_replica_only_within_a_limit(home: Home) -> None:

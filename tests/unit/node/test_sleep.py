@@ -18,7 +18,7 @@ from kvorum.node.sleep import alarms, rules
 from kvorum.node.sleep.alarms import Alarms, Armed
 from kvorum.node.sleep.rules import Calls, Facts
 from kvorum.store import Member, Membership
-from kvorum.store.absences import LATE_S, Absence, Kind
+from kvorum.store.absences import LATE_S, Absence, Kind, Way
 
 DUE = 100_000
 ASLEEP = Absence(kind=Kind.SLEEP, since=0, until=DUE, resumes=True)
@@ -184,3 +184,21 @@ def test_neither_a_container_nor_a_daemon_that_is_not_installed_touches_the_hard
     assert Alarms(tmp_path, installed=True).arm(60, "192.0.2.2", "") == Armed(False, "")
     Alarms(tmp_path, installed=True).clear_clock()
     assert alarm.read_text() == "" and set_cards == []
+
+
+def test_a_node_that_boots_with_another_one_has_had_a_power_cut():
+    woke_at = DUE - 3000
+    asleep = structs.replace(ASLEEP, since=woke_at - 2000)
+    booted = {"together": woke_at - 30, "long ago": woke_at - 1000}
+    assert [rules.sleeps_again(asleep, woke_at, [each]) for each in booted.values()] == [True, False]
+    assert not rules.sleeps_again(structs.replace(asleep, since=woke_at - 10), woke_at, [woke_at - 30])
+
+
+def test_a_waking_proves_the_way_whose_time_it_has():
+    sleep = structs.replace(ASLEEP, testing=Way.CLOCK, tested_at=DUE - rules.FALLBACK_S)
+    assert sleep.packet_at == DUE and structs.replace(sleep, testing=Way.PACKET).packet_at == sleep.tested_at
+    assert rules.proved(sleep, sleep.tested_at + 90) == {Way.CLOCK: True}
+    assert rules.proved(sleep, DUE + 90) == {Way.CLOCK: False, Way.PACKET: True}
+    assert rules.proved(sleep, sleep.tested_at - 100) == rules.proved(sleep, DUE + 3600) == {}
+    assert rules.proved(structs.replace(sleep, tested_at=DUE), DUE + 90) == {Way.CLOCK: True}
+    assert rules.proved(ASLEEP, DUE) == {}

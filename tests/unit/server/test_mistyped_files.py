@@ -124,7 +124,7 @@ authkey.pub authkey.pub.old backup-state.json disk-ids/{vmid} ha/crm_commands
 cluster-update.json copies/{vmid} failures.jsonl ha/fence/{node} ha/off/{node} identities/{vmid}
 ha/manager_status job-runs.json link-change.json notification-state.json pve-root-ca.pem pve-www.key
 mapping/removed removed-nodes.json renamed-nodes.json replicated/{vmid} verified/{vmid} sessions.json
-absences/{node} ha/rescued/{vmid} protection-gaps.json
+absences/{node} nodes/{node}/waking.json ha/rescued/{vmid} protection-gaps.json
 paused-after-restore replaced-disks/{vmid} waivers/{vmid} backup-pins.json backup-removals.json
 detached-disks/{vmid}
 backup-owners.json backup-news.json

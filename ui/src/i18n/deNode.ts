@@ -68,7 +68,8 @@ export const deNode: Shape<typeof enNode> = {
     cardHint: (node) =>
       `${node} findet weder eine Uhr noch eine Karte zum Wecken. Schalten Sie Wake-on-LAN in der Firmware ein, und nennen Sie die Karte.`,
     test: "Zuerst das Aufwachen testen",
-    testHint: "Der Knoten schläft zwei Minuten. Wacht er nicht auf, müssen Sie ihn von Hand einschalten.",
+    testHint:
+      "Der Knoten schläft zweimal zwei Minuten: einmal für seine Uhr, einmal für Wake-on-LAN. Weckt ihn keins von beiden, müssen Sie ihn von Hand einschalten.",
     secondVote: (other) => `${other} eine zweite Stimme geben`,
     secondVoteHint: (node) => `Nur so arbeitet der Cluster ohne ${node} weiter.`,
     notes: "Solange der Knoten aus ist",
@@ -98,6 +99,10 @@ export const deNode: Shape<typeof enNode> = {
         "Fällt ein weiterer Knoten aus, fehlt das Quorum, bis {node} gestartet ist. Inzwischen pausiert jeder Knoten seine HA-Gäste oder wird zurückgesetzt, wenn er das nicht kann.",
       "replica-age":
         "HA nutzt ein Replikat auf {node} nur, wenn Sie ein Höchstalter festgelegt haben, das es einhält.",
+      "clock-fails":
+        "Die Uhr von {node} weckt ihn nicht. Er bleibt also aus, wenn kein anderer Knoten ihn mehr wecken kann.",
+      "packet-fails":
+        "Wake-on-LAN weckt {node} nicht. Er bleibt also bis zu seiner Zeit aus, auch bei „Wecken“, bei einem Update und nach dem Ausfall eines anderen Knotens.",
       "guests-stay": "Solange {node} aus ist, lässt sich {guests} weder starten noch sichern.",
     },
   },

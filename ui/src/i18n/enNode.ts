@@ -64,7 +64,8 @@ export const enNode = {
     cardHint: (node: string) =>
       `${node} has found neither a clock nor a card that can wake it. Enable wake-on-LAN in its firmware, and name the card.`,
     test: "Test the waking first",
-    testHint: "The node sleeps for two minutes. If it does not wake, you have to switch it on by hand.",
+    testHint:
+      "The node sleeps twice for two minutes: once for its clock, and once for wake-on-LAN. If neither wakes it, you have to switch it on by hand.",
     secondVote: (other: string) => `Give ${other} a second vote`,
     secondVoteHint: (node: string) => `The cluster needs that to work without ${node}.`,
     notes: "While the node is off",
@@ -91,6 +92,10 @@ export const enNode = {
       resets:
         "If another node fails, the rest has no quorum until {node} has booted. Meanwhile, each node pauses its HA guests, or is reset if it can't.",
       "replica-age": "HA uses a replica on {node} only if you have set a limit that allows its age.",
+      "clock-fails":
+        "The clock of {node} does not wake it. So it stays off if no other node is left to wake it.",
+      "packet-fails":
+        "Wake-on-LAN does not wake {node}. So it stays off until its time, also for the button Wake, for an update, and after another node's failure.",
       "guests-stay": "While {node} is off, {guests} can't be started or backed up.",
     },
   },

@@ -7,7 +7,7 @@ import { call } from "../api/client";
 import { succeeds } from "../api/containers";
 import { setMaintenance, useHaStatus, useOutlook } from "../api/ha";
 import { useRights } from "../api/rights";
-import { leaveOff, wakeNode } from "../api/sleep";
+import { leaveOff, useSleepPlan, wakeNode } from "../api/sleep";
 import { EnableHa } from "../ha/EnableHa";
 import { readHa, withoutQuorumText } from "../ha/model";
 import { useArmedNodes } from "../ha/status";
@@ -20,7 +20,7 @@ import { readUpid } from "../tasks/model";
 import { isInMaintenance, isVm, labelsOf, type Cluster, type Guest, type Node } from "../tree/model";
 import { useEvacuation } from "./useEvacuation";
 import type { NodeAction } from "./refusal";
-import { SleepDialog } from "./SleepDialog";
+import { Notes, SleepDialog } from "./SleepDialog";
 
 const MAX_NAMED = 12;
 
@@ -133,6 +133,7 @@ function useIsMounted(): () => boolean {
 function WakeDialog({ node, onClose }: Pick<Props, "node" | "onClose">) {
   const t = useText();
   const { attempt, ...state } = useAttempt();
+  const notes = useSleepPlan(node.name).data?.notes ?? [];
   return (
     <Dialog
       title={t.power.titles.wake(node.name)}
@@ -142,6 +143,7 @@ function WakeDialog({ node, onClose }: Pick<Props, "node" | "onClose">) {
       onClose={onClose}
     >
       <p>{t.power.texts.wake}</p>
+      <Notes notes={notes.filter(({ code }) => code === "packet-fails")} />
     </Dialog>
   );
 }

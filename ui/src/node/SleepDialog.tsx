@@ -96,7 +96,7 @@ export function SleepDialog({ node, onClose }: { node: Node; onClose: () => void
   );
 }
 
-function Notes({ notes }: Pick<SleepPlan, "notes">) {
+export function Notes({ notes }: Pick<SleepPlan, "notes">) {
   const t = useText();
   if (notes.length === 0) return null;
   return (

@@ -14,6 +14,7 @@ from kvorum.cluster.votes.current import present_shape
 from kvorum.core import task_lines
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, NoQuorum, ParameterError, Unreachable
+from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.findings import Finding
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.reconciler import TICK_S, until
@@ -35,7 +36,7 @@ from kvorum.interface import (
 )
 from kvorum.node import node_config
 from kvorum.node.methods.models import POWER, NodePath
-from kvorum.node.sleep import rules
+from kvorum.node.sleep import rules, ways
 from kvorum.node.sleep.alarms import Armed
 from kvorum.node.sleep.own_absence import (
     TASK,
@@ -49,7 +50,8 @@ from kvorum.node.sleep.own_absence import (
 from kvorum.node.sleep.survey import facts_of
 from kvorum.replication.records.config import jobs
 from kvorum.store import Edit, Store, absences, edit_files
-from kvorum.store.absences import Absence, Kind
+from kvorum.store.absences import Absence, Kind, Way
+from kvorum.store.node_versions import need_feature
 from kvorum.tasks import TaskRunner
 
 PATH = "/kvorum/nodes/{node}/sleep"
@@ -71,7 +73,8 @@ class Sleep(NodePath):
     )
     test: Boolean | None = Field(
         None,
-        description="First sleep for two minutes, to test the waking. Default: yes, if you give 'wake'.",
+        description="First sleep twice for two minutes, to test the waking by the clock and by the network. "
+        "Default: yes, if you give 'wake'.",
     )
     second_vote: RootBoolean = Field(
         False,
@@ -127,7 +130,7 @@ async def sleep_plan(ctx: Context, p: NodePath) -> SleepPlan:
     facts, readiness = await _facts(ctx.store, p.node), await _readiness(ctx, p.node)
     plan = SleepPlan(
         obstacles=[*map(_row, _obstacles(facts, readiness))],
-        notes=[*map(_row, rules.notes(facts))],
+        notes=[*map(_row, (*rules.notes(facts), *_failed_ways(ctx.store, p.node)))],
         can_wake=readiness["can_wake"],
     )
     if schedule := node_config.option(ctx.store, p.node, node_config.WAKE_SCHEDULE):
@@ -161,10 +164,11 @@ async def sleep(ctx: Context, p: Sleep) -> Work:
         _check_card(ctx, p.wakeonlan)
     elif schedule and not readiness["can_wake"]:
         raise Conflict(no_waking_message(p.node))
-    is_test = bool(schedule) and (p.wake is not None if p.test is None else p.test)
+    is_test = bool(schedule) and await _wants_test(store, p)
+    notes = [*rules.notes(facts), *(_failed_ways(store, p.node) if schedule and not is_test else ())]
 
     async def run(log: TaskLog) -> None:
-        for note in rules.notes(facts):
+        for note in notes:
             log.line(f"note: {note.message}")
         if not is_test:  # after the test's waking, the node takes its copies anyway
             await _replicate_to(ctx, p.node, log)
@@ -189,7 +193,7 @@ async def sleep(ctx: Context, p: Sleep) -> Work:
 async def begin_sleep(ctx: Context, p: Begin) -> str:
     """Arm this node's alarms and power it off. Returns what will wake it, as a JSON text."""
     armed = await ctx.service(OwnAbsence).go_to_sleep(
-        p.schedule, p.user, is_test=p.test, wakeonlan=p.wakeonlan
+        p.schedule, p.user, test=Way.CLOCK if p.test and p.schedule else None, wakeonlan=p.wakeonlan
     )
     return msgspec.json.encode(armed).decode()
 
@@ -335,31 +339,80 @@ def _tell_alarms(armed: Armed, node: str, log: TaskLog) -> None:
         log.line(f"note: no network card of {node} has confirmed wake-on-LAN.")
 
 
+async def _wants_test(store: Store, p: Sleep) -> bool:
+    if is_wanted := p.wake is not None if p.test is None else p.test:
+        await need_feature(store, TODAYS_FORMS)  # an older node would send its packet at the wrong time
+    return is_wanted
+
+
+def _failed_ways(store: Store, node: str) -> list[Finding]:
+    return list(ways.failures(node, ways.read(Edit(store), node)))
+
+
+_WAY_NAMES = {Way.CLOCK: "its clock", Way.PACKET: "wake-on-LAN"}
+
+
 async def _follow_test(store: Store, node: str, schedule: str, log: TaskLog) -> None:
-    """Wait until the node is back from its short sleep. Raises ``KvorumError`` if it is late."""
-    log.line(f"{node} sleeps for two minutes, to test its waking")
+    """Wait until the node is back from its short sleeps, and tell which ways of waking work.
+
+    Raises ``KvorumError`` if the node is late.
+    """
     if node == store.node:
+        log.line(
+            f"{node} sleeps for two minutes for each way of waking; its Sleep dialog then has the result"
+        )
         log.line(task_lines.result(f"if {node} does not wake, the other nodes report it as offline"))
         return
     on = [store.on_files(absences.FOLDER), store.watch_membership]
-    began = await until(lambda: absences.planned(store).get(node), on=on, within_s=_BEGIN_S)
+    sleep = await until(lambda: absences.planned(store).get(node), on=on, within_s=_BEGIN_S)
+    while True:
+        await _follow_sleep(store, node, sleep, log)
+        if len(results := ways.read(Edit(store), node)) == len(Way):
+            break
+        log.line(f"{node} has woken; it sleeps for the next test when it has taken its copies")
+        if (following := await _next_sleep(store, node, sleep)) is None or following.testing is None:
+            raise KvorumError(f"{node} has not finished the test; its journal says why.")
+        sleep = following
+    for failure in ways.failures(node, results):
+        log.warn(failure.message)
+    working = " and by ".join(_WAY_NAMES[way] for way in Way if results[way])
+    waking = absences.moment(next_waking(schedule))
+    log.line(
+        task_lines.result(
+            f"{node} has woken by {working}. It takes its replicas and backups, and then sleeps until "
+            f"{waking}."
+        )
+    )
+
+
+async def _follow_sleep(store: Store, node: str, sleep: Absence, log: TaskLog) -> None:
+    """Wait for the end of one of the test's sleeps. Raises ``KvorumError`` if the node is late."""
+    way = _WAY_NAMES[sleep.testing or Way.CLOCK]
+    log.line(f"{node} sleeps for two minutes, to test its waking by {way}")
+    if sleep.until > sleep.tested_at:
+        log.line(f"if that fails, the other way wakes it at {absences.moment(sleep.until)}")
 
     def is_over() -> bool:
-        return (now := absences.planned(store).get(node)) is None or now.since != began.since
+        return (now := absences.planned(store).get(node)) is None or now.since != sleep.since
 
-    await until(is_over, on=on, every_s=TICK_S)
+    await until(is_over, on=[store.on_files(absences.FOLDER), store.watch_membership], every_s=TICK_S)
     now = absences.read(store, node)
-    if now is not None and now.resumes and (now.back or now.since > began.since):
-        waking = absences.moment(next_waking(schedule))
-        log.line(
-            task_lines.result(
-                f"{node} has woken. It takes its replicas and backups, and then sleeps until {waking}."
-            )
-        )
-    elif store.membership.is_online(node):
+    if now is not None and now.resumes and (now.back or now.since > sleep.since):
+        return
+    if store.membership.is_online(node):
         raise KvorumError(f"{node} has not switched itself off and on in time; see its journal.")
-    else:
-        raise KvorumError(
-            f"{node} has not woken. Switch it on by hand, enable the waking by clock (RTC) or by LAN in its "
-            "firmware, and try again."
-        )
+    raise KvorumError(
+        f"{node} has not woken. Switch it on by hand, allow the waking by the system's clock alarm or by LAN "
+        "in its firmware, and try again."
+    )
+
+
+async def _next_sleep(store: Store, node: str, last: Absence) -> Absence | None:
+    """Wait until a node that is awake sleeps again. Returns ``None`` if it stays on, or fails."""
+
+    def has_decided() -> bool:
+        now = absences.read(store, node)
+        return now is None or not now.resumes or now.since != last.since or node in absences.lost(store)
+
+    await until(has_decided, on=[store.on_files(absences.FOLDER), store.watch_membership])
+    return absences.planned(store).get(node)

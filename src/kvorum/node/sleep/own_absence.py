@@ -27,16 +27,16 @@ from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.ha.closing import Closing
 from kvorum.interface import ROOT, Peers
 from kvorum.lifecycle.manager import GuestManager
-from kvorum.node import node_config
+from kvorum.node import node_config, record
 from kvorum.node.services import ServiceControl
-from kvorum.node.sleep import rules
+from kvorum.node.sleep import rules, ways
 from kvorum.node.sleep.alarms import Alarms, Armed
 from kvorum.node.sleep.survey import facts_of
 from kvorum.replication.records import verified
 from kvorum.replication.records.config import jobs_to_here
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import Edit, absences, edit_files
-from kvorum.store.absences import LATE_S, Absence, Kind
+from kvorum.store.absences import LATE_S, Absence, Kind, Way
 from kvorum.tasks import TaskRunner
 from kvorum.tasks.schedule import next_run
 
@@ -48,6 +48,8 @@ CHECKS_S = 1800.0
 """The share of each waking for verifications and scrubs. Both go on at the next waking."""
 REPORT_S = 180.0
 """How long a node stays on for its own problems, so that they are sent as notifications."""
+OTHERS_START_S = 120.0
+"""How long a node that has come up unexpectedly waits for the other nodes' daemons."""
 ANNOUNCE_S = 5.0
 """How long a reboot or a shutdown waits for the store."""
 _COPYING = frozenset({"vzdump", "backupcopy", "replicate", "replicaverify", "qmigrate", "vzmigrate"})
@@ -171,9 +173,10 @@ class OwnAbsence:
             can_wake=bool(known) or await asyncio.to_thread(self._host.alarms.can_wake, self._card("")[0]),
         )
 
-    async def go_to_sleep(self, schedule: str, who: str, *, is_test: bool, wakeonlan: str = "") -> Armed:
+    async def go_to_sleep(self, schedule: str, who: str, *, test: Way | None, wakeonlan: str = "") -> Armed:
         """Store the schedule, arm the alarms, and power off. An empty ``schedule`` never wakes the node.
 
+        With ``test``, the node sleeps only briefly, to prove that way. A test begins with the clock.
         ``wakeonlan`` replaces the node's option of that name.
         Raises ``KvorumError`` with the reason if the node has to stay on.
         """
@@ -187,12 +190,15 @@ class OwnAbsence:
         ):
             raise Conflict(busy_message(node, reason))
         now, until = int(time.time()), next_waking(schedule) if schedule else 0
-        until = now + rules.TEST_S if until and is_test else until
         known = wakeonlan or node_config.option(store, node, "wakeonlan")
-        seconds, longest_s = until - now if until else None, _longest_sleep(schedule) if is_test else 0
+        seconds, longest_s = until - now if until else None, 0
+        if test is not None:
+            seconds = rules.TEST_S + (rules.FALLBACK_S if test is Way.PACKET else 0)
+            longest_s = _longest_sleep(schedule)
         armed = await asyncio.to_thread(self._host.alarms.arm, seconds, *self._card(known), longest_s)
         if until and not (armed.has_clock or armed.wakeonlan or known):
             raise KvorumError(no_waking_message(node))
+        has = {Way.CLOCK: armed.has_clock, Way.PACKET: bool(known or armed.wakeonlan)}
         options = {node_config.WAKE_SCHEDULE: schedule, "wakeonlan": known or armed.wakeonlan}
 
         def store_options(edit: Edit) -> None:
@@ -203,8 +209,18 @@ class OwnAbsence:
                 {k: v for k, v in changed.items() if v}, [k for k in changed if not changed[k]]
             )
             edit.update(node_config.path(node), new.render())
+            if test is Way.CLOCK:
+                ways.write(edit, node, {way: False for way in Way if not has[way]})
 
         absence = Absence(kind=Kind.SLEEP if until else Kind.OFF, since=now, until=until, resumes=bool(until))
+        if test is not None:
+            due = now + rules.TEST_S
+            absence = replace(
+                absence,
+                testing=test if has[test] else next(way for way in Way if has[way]),
+                tested_at=due,
+                until=due + rules.FALLBACK_S if all(has.values()) else due,
+            )
         async with self._withdrawn_on_error():
             await self._record(absence, who, store_options)
             self._note(f"node '{node}' {absence.state}")
@@ -263,7 +279,17 @@ class OwnAbsence:
         """Returns whether the node has booted only to take its copies. A guest would keep it on for good."""
         if (own := absences.read(self._store, self._store.node)) is None or absences.lost(self._store):
             return False
-        return own.resumes if own.back else rules.sleeps_again(own, self._woke_at)
+        return own.resumes if own.back else self._sleeps_again(own)
+
+    def _sleeps_again(self, own: Absence) -> bool:
+        booted_at = [time.time() - each.uptime for each in self._other_records().values() if each is not None]
+        return rules.sleeps_again(own, self._woke_at, booted_at)
+
+    def _other_records(self) -> dict[str, record.NodeRecord | None]:
+        """Returns the sign of life of each other node that is online."""
+        store, published = self._store, self._store.published(record.KEY)
+        others = (node for node in store.membership.online if node != store.node)
+        return {node: record.decode(published.get(node, b"")) for node in others}
 
     async def _step(self) -> float | None:
         store = self._store
@@ -274,23 +300,35 @@ class OwnAbsence:
         if own.back:
             return await (self._sleep_again(own) if own.resumes else self._end_when_caught_up())
         if not self._host.marker.exists():
+            if self._may_be_power_cut(own):
+                return 1.0
             await self._return(own)
         elif time.time() - own.since > LATE_S:  # somebody has cancelled the shutdown
             await self._withdraw()
         return TICK_S
 
+    def _may_be_power_cut(self, own: Absence) -> bool:
+        """Returns whether this node has come up unexpectedly, and another one has not told its uptime yet."""
+        is_unexplained = own.resumes and not self._sleeps_again(own)
+        is_recent = 0 <= time.time() - self._woke_at < OTHERS_START_S
+        return is_unexplained and is_recent and None in self._other_records().values()
+
     async def _return(self, own: Absence) -> None:
-        def returned(now: Absence) -> Absence | None:
-            if self._host.marker.exists():  # the node is leaving again already
-                return now
-            if not now.is_long:
-                return None
-            return replace(now, back=int(time.time()), resumes=rules.sleeps_again(now, self._woke_at))
+        store, resumes = self._store, self._sleeps_again(own)
+
+        def change(edit: Edit) -> None:
+            edit.original(absences.path(store.node))
+            if absences.read(store, store.node) != own or self._host.marker.exists():
+                return  # the next step looks again
+            back = replace(own, back=int(time.time()), resumes=resumes)
+            absences.write(edit, store.node, back if own.is_long else None)
+            if results := rules.proved(own, self._woke_at):
+                ways.write(edit, store.node, {**results, **ways.read(edit, store.node)})
 
         if own.kind is Kind.SLEEP:
             await asyncio.to_thread(self._host.alarms.clear_clock)
-        await absences.change(self._store, self._store.node, returned)
-        if own.resumes and not rules.sleeps_again(own, self._woke_at):
+        await edit_files(store, change, who=ROOT)
+        if own.resumes and not resumes:
             self._note_staying("it has not come up at its time")
 
     async def _end_when_caught_up(self) -> float | None:
@@ -312,8 +350,13 @@ class OwnAbsence:
             await self._stay_on("it runs guests")
             return None
         try:
-            if not (reason := await self._reason_to_stay(own)) and absences.read(store, store.node) == own:
-                await self.go_to_sleep(schedule, ROOT, is_test=False)
+            # The test goes on with the packet, unless the clock's sleep has already told about both ways.
+            is_half_done = own.testing is Way.CLOCK and ways.read(Edit(store), store.node) == {
+                Way.CLOCK: True
+            }
+            reason = "" if is_half_done else await self._reason_to_stay(own)
+            if not reason and absences.read(store, store.node) == own:
+                await self.go_to_sleep(schedule, ROOT, test=Way.PACKET if is_half_done else None)
         except Conflict as obstacle:
             reason = str(obstacle)
         if reason and reason != self._waits_for:

@@ -8,10 +8,12 @@ from dataclasses import dataclass
 from kvorum.cluster.quorum.shape import Shape, holds_without
 from kvorum.core.findings import Finding
 from kvorum.store import Membership
-from kvorum.store.absences import LATE_S, Absence, Kind
+from kvorum.store.absences import LATE_S, Absence, Kind, Way
 
 TEST_S = 120
 """How long the test of the waking sleeps. No sleep is shorter, so that the node is off before its alarm."""
+FALLBACK_S = 480
+"""A test tries the other way of waking so much later. A server's firmware may take minutes to boot."""
 EARLY_S = 120.0
 """A node that comes up earlier than this before its time was woken by a person or for a failure."""
 NO_QUORUM_S = 60.0
@@ -104,13 +106,25 @@ def notes(facts: Facts) -> Iterator[Finding]:
         yield finding("guests-stay", message, guests=facts.stopped)
 
 
-def sleeps_again(absence: Absence, woke_at: float) -> bool:
-    """Returns whether a node has come up by its schedule or for the cluster's work, and not for a person.
+def sleeps_again(absence: Absence, woke_at: float, others_booted_at: Collection[float] = ()) -> bool:
+    """Returns whether a node has come up by its schedule, for the cluster's work, or after a power cut.
 
-    A node that is late has been reported as failed, so its owner is probably looking at it.
+    Otherwise a person has woken it. A node that is late has been reported as failed, so its owner is probably
+    looking at it. A power cut shows in another node that has booted at about the same time.
     """
-    is_on_time = absence.until - EARLY_S <= woke_at <= absence.until + LATE_S
-    return absence.resumes and (is_on_time or woke_at <= absence.on_until)
+    is_on_time = (absence.tested_at or absence.until) - EARLY_S <= woke_at <= absence.until + LATE_S
+    is_power_back = any(max(absence.since, woke_at - LATE_S) < each for each in others_booted_at)
+    return absence.resumes and (is_on_time or is_power_back or woke_at <= absence.on_until)
+
+
+def proved(absence: Absence, woke_at: float) -> dict[Way, bool]:
+    """Returns what the end of a test's sleep says about the ways of waking."""
+    way, due = absence.testing, absence.tested_at
+    if way is None or not due - TEST_S / 2 <= woke_at <= absence.until + LATE_S:
+        return {}  # a person has switched the node on
+    if woke_at < absence.until or due == absence.until:
+        return {way: True}
+    return {each: each is not way for each in Way}
 
 
 class Calls:
@@ -133,16 +147,16 @@ class Calls:
         }
         is_needed = self._needs_help(membership, absences, asleep, now)
         # This node may have been off at the sleeper's time, so the attempts count from its own first one.
-        due = ((node, each.until) for node, each in asleep.items() if each.until <= now)
+        due = ((node, each.packet_at) for node, each in asleep.items() if each.packet_at <= now)
         self._due_since = {key: self._due_since.get(key, now) for key in due}
         called = [
             node
             for node, each in sorted(asleep.items())
             if is_needed
             or now < each.on_until
-            or now - self._due_since.get((node, each.until), -LATE_S) < LATE_S
+            or now - self._due_since.get((node, each.packet_at), -LATE_S) < LATE_S
         ]
-        times = [float(each.until) for each in asleep.values()]
+        times = [float(each.packet_at) for each in asleep.values()]
         if asleep and self._without_quorum_since is not None:
             times.append(self._without_quorum_since + NO_QUORUM_S)
         return called, min((time - now for time in times if time > now), default=None)
