@@ -15,7 +15,7 @@ from kvorum.protection.codes import Level
 from kvorum.protection.gap_record import FILE
 from kvorum.protection.verdict import Verdict, worst
 from kvorum.protection.verdict_reader import Verdicts
-from kvorum.store import Edit, Store, edit_files
+from kvorum.store import Edit, Store, absences, edit_files
 
 CHECK = "protection-gaps"
 EVERY_S = 60 * TICK_S
@@ -76,13 +76,18 @@ class Gaps:
         found = []
         for vmid, verdict in self._judged(old.keys() & self._local() if old else ()).items():
             parts = {part for part in old[vmid] if _levels(verdict).get(part) is Level.GAP}
-            if parts:
+            if parts := parts - self._given_up():
                 noun, cause = verdict.type.noun, "backup" if "backup" in parts else None
                 guest = verdict.type.label(vmid)
                 found.append(
                     PROTECTION_GAP.at(Object.guest(vmid), vmid=vmid, guest=guest, noun=noun, cause=cause)
                 )
         return found
+
+    def _given_up(self) -> set[str]:
+        """Whoever lets one of two nodes sleep has been told that there is no automatic failover."""
+        has_sleeping_peer = len(self._store.membership.nodes) == 2 and absences.sleepers(self._store)
+        return {"ha"} if has_sleeping_peer else set()
 
     def _local(self) -> set[int]:
         return {vmid for vmid, node in owners(self._store.guests()).items() if node == self._store.node}
