@@ -6,7 +6,8 @@
 ## make test-system  the system tests, as root; test-page and test-lab run parts of them
 ## make ci         test as an ordinary user, then lint and test-system; as root
 ## make soak AREA=store   one folder of tests/soak, as root; without AREA, all of them
-## make release-check  what a release must pass; takes hours, and resumes (PARTS= runs some again)
+## make explore    the areas of tests/soak that have waited longest, with new seeds (MINUTES=120)
+## make release-check  what a release must pass, with fixed seeds; takes hours, and resumes (PARTS=)
 ## make deb        the package, to install on servers
 ## make repo KEY=NAME   a signed apt repository with that package, in dist/repo (REPO=)
 ## make iso        an installer image with that package, in dist/; as root
@@ -51,7 +52,7 @@ export KVORUM_LAB_DIR := $(LAB_DIR)
 
 .PHONY: help lab cluster one-node lab-parts lab-nodes lab-guests deb-dependencies deb repo iso release page tools packages requirements
 .PHONY: test unit test-unit page-units qemu lint ci test-system test-page test-lab system-tools
-.PHONY: soak soak-tools soak-store soak-ha release-check test-area generate screenshots bench clean
+.PHONY: soak soak-tools soak-store soak-ha explore release-check test-area generate screenshots bench clean
 .DEFAULT_GOAL := help
 
 help:
@@ -185,6 +186,10 @@ soak test-area:
 	  status=0; KVORUM_SOAK=1 $(BIN)/pytest --timeout=14400 tests/soak/$$area || status=$$?; \
 	  ((status < 2)) || exit $$status; ((status == 0)) || failed+=" $$area"; \
 	done; [[ -z $$failed ]] || { echo "These areas have failed:$$failed"; exit 1; }
+
+MINUTES ?= 120
+explore: soak-tools
+	$(GIVE_BACK) $(BIN)/python packaging/explore.py $(MINUTES)
 
 release-check: soak-tools
 	$(GIVE_BACK) $(BIN)/python packaging/release_check.py $(PARTS)

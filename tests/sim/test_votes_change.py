@@ -259,7 +259,7 @@ def walks(count: int, seed: int) -> list[tuple[int, str, tuple[int, ...], int, i
 def test_a_change_of_votes_is_atomic_when_cut_at_any_step(
     before: tuple[int, ...], after: tuple[int, ...]
 ) -> None:
-    seed = int(os.environ.get("KVORUM_VOTES_SEED", random.randrange(1 << 30)))
+    seed = int(os.environ.get("KVORUM_VOTES_SEED") or (random.randrange(1 << 30) if SOAK else 1))
     print(f"KVORUM_VOTES_SEED={seed}")
     old, new = configuration(before, 5), configuration(after, 6)
     assert not judge(old, new.text, {node.nodeid for node in old.nodes}).errors
