@@ -31,7 +31,7 @@ from kvorum.protection.setup.steps import Steps, Taken
 from kvorum.qemu.process import is_older_than
 from kvorum.qemu.runtime import RunFiles
 from kvorum.rolling.local import Host
-from kvorum.selftest import guest, obstacles, pulse, runs, wire
+from kvorum.selftest import guest, hardware, obstacles, pulse, runs, wire
 from kvorum.selftest import storages as chosen
 from kvorum.selftest.outage import Outage
 from kvorum.selftest.steps import Bridge, Facts, OnGuest, OnNode, Pulse, Step
@@ -136,7 +136,8 @@ class Agent:
         entries = chosen.holding(self._storages, self._store.node, "images")
         snapshots = [each.id for each in entries if chosen.format_with_snapshots(self._storages, each)]
         vote = device.present if device else None
-        return Facts(facts.version, no_kvm, bridges, used, errors, snapshots, vote)
+        parts = await asyncio.to_thread(hardware.describe)
+        return Facts(facts.version, no_kvm, bridges, used, errors, snapshots, vote, hardware=parts)
 
     async def _bridges(self) -> dict[str, Bridge]:
         links = await asyncio.to_thread(kernel.read)

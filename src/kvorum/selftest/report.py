@@ -154,6 +154,8 @@ class Report(msgspec.Struct, frozen=True):
     node: str = ""
     """The node that is reset, cut off or loses its power."""
     waits_for: Literal["", "cut", "power"] = ""
+    hardware: dict[str, dict[str, str]] = {}
+    """The parts of each node."""
 
 
 def read(store: Store) -> Report | None:
@@ -189,7 +191,17 @@ def anonymous(report: Report) -> Report:
         node, *nodes = (alias("node", name) for name in (row.node, *row.nodes))
         return Row(row.check, node, subject, row.result, row.code, nodes, values)
 
-    return replace(report, rows=[*map(hidden, report.rows)], types={}, node=alias("node", report.node))
+    rows = [*map(hidden, report.rows)]
+    hardware = {alias("node", node): parts for node, parts in report.hardware.items()}
+    return replace(report, rows=rows, types={}, node=alias("node", report.node), hardware=hardware)
+
+
+def hardware_text(report: Report) -> str:
+    """Returns a paragraph about each node's parts."""
+    return "".join(
+        f"\nHardware of {node}\n" + "".join(f"  {name:11}{text}\n" for name, text in parts.items())
+        for node, parts in sorted(report.hardware.items())
+    )
 
 
 def table(report: Report, *, is_running: bool = False) -> str:

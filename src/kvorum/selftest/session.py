@@ -64,7 +64,8 @@ class Session:
         types = {entry.id: entry.type for entry in self.storages.config().entries}
         more = report.unreached([*self.planned, Place("clean-up")], self.rows)
         seconds, rows = round(time.monotonic() - self._began), report.in_order([*self.rows, *more])
-        return Report(__version__, self._started, seconds, rows, types, self._node, waits_for)
+        hardware = {node: facts.hardware for node, facts in self.facts.items() if facts.hardware}
+        return Report(__version__, self._started, seconds, rows, types, self._node, waits_for, hardware)
 
     async def save(self, waits_for: Literal["", "cut", "power"] = "") -> None:
         """Store the report as it must read if the task is killed now. Does nothing without quorum."""

@@ -40,6 +40,8 @@ class Facts(msgspec.Struct, frozen=True):
     """``None`` without a QDevice."""
     tries_windows: bool = True
     """Only a node with Kvorum 0.6 reads this. Without it, that node would skip Windows' settings."""
+    hardware: dict[str, str] = {}
+    """See ``hardware.describe``."""
 
 
 class Probe(msgspec.Struct, frozen=True, array_like=True):

@@ -15,7 +15,9 @@ from kvorum.lab.plan import Plan
 
 
 @pytest.mark.timeout(1200)
-def test_a_lone_node_grows_into_a_pair_that_passes_a_drill(make_lab: Callable[[Plan], Lab]) -> None:
+def test_a_lone_node_grows_into_a_pair_that_passes_each_test_of_the_first_hour(
+    make_lab: Callable[[Plan], Lab],
+) -> None:
     cluster = Cluster(make_lab(Plan(2, plain=1)))
     rows = Site(cluster, ["n1"]).test()
     assert not rows.faults() and {"ports", "bridge", "replication", "migration"} < rows.untested()
@@ -29,4 +31,9 @@ def test_a_lone_node_grows_into_a_pair_that_passes_a_drill(make_lab: Callable[[P
     assert not rows.faults() and {"votes", "reset", "failed-over"} < {row["code"] for row in rows}
     rows = Site(cluster, ["n1", "n2"]).test("--outage", "n2", "--confirm", "n2")
     assert not rows.faults() and {"went-on", "was-paused", "failed-over"} < {row["code"] for row in rows}
+    rows = Site(cluster, ["n1", "n2"]).pull_plug()
+    assert not rows.faults() and {"kept", "was-off", "failed-over"} < {row["code"] for row in rows}
     cluster.run_ok("n1", "ls", "/run/not-reset")
+    public = cluster.run_ok("n1", "pvecm", "selftest-report", "--anonymous", "1")
+    assert public.count("Hardware of node") == public.count("  processors ") == 2
+    assert not [word for word in ("n1", "n2", "198.18") if word in public]

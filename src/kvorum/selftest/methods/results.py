@@ -12,7 +12,8 @@ from kvorum.selftest import report, runs
 
 class ReportParameters(Parameters):
     anonymous: Boolean = Field(
-        False, description="Leave out names, addresses and error messages, for a public bug report."
+        False,
+        description="Leave out names, addresses and error messages, and add the hardware, for a public report.",
     )
 
 
@@ -54,7 +55,7 @@ async def last_report(ctx: Context, p: ReportParameters) -> SelfTestReport:
         )
         for row in found.rows
     ]  # fmt: skip
-    text = report.table(found, is_running=running)
+    text = report.table(found, is_running=running) + (report.hardware_text(found) if p.anonymous else "")
     answer = SelfTestReport(running=running, rows=rows, text=text, started=found.started)
     if running and found.waits_for:
         answer[found.waits_for] = found.node
