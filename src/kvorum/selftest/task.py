@@ -13,7 +13,7 @@ from kvorum.backup.restore_test.isolation import FIRST_ID, IDS
 from kvorum.cluster.votes.current import configuration_of
 from kvorum.cluster.watch import report as watch
 from kvorum.core.errors import KvorumError
-from kvorum.core.reconciler import until
+from kvorum.core.reconciler import TICK_S, until
 from kvorum.guests.registry import owners
 from kvorum.interface import Context, TaskLog
 from kvorum.problems.checks.port_listener import endpoints
@@ -156,16 +156,35 @@ async def _record(session: Session, vmids: range) -> None:
 async def _probe(session: Session) -> None:
     store, configuration = session.store, configuration_of(session.store)
     links = {node.name: node.addresses for node in configuration.nodes} if configuration else {}
-    corosync = {
-        node: {(row.to, row.link): row.connected for row in seen.links if store.membership.is_online(row.to)}
-        for node, seen in watch.decode(store.published(watch.KEY)).items()
-    }
+    corosync = await corosync_links(store)
     nodes = {
         name: network.Node(links.get(name, {}), endpoints(store, name), facts.bridges, corosync.get(name, {}))
         for name, facts in session.facts.items()
     }
     with session.trying(Place("ports")):
         session.add(*network.judge(nodes, await _exchange(session.ctx, dict(enumerate(network.plan(nodes))))))
+
+
+async def corosync_links(store: Store) -> dict[str, dict[tuple[str, int], bool]]:
+    """Returns whether each node's links to the online nodes are up, by peer and link.
+
+    A node renews its report at each tick. So a link that is down may be from before a node's return.
+    """
+
+    def reported() -> dict[str, dict[tuple[str, int], bool]]:
+        return {
+            node: {
+                (row.to, row.link): row.connected for row in seen.links if row.to in store.membership.online
+            }
+            for node, seen in watch.decode(store.published(watch.KEY)).items()
+        }
+
+    def are_up() -> bool:
+        return all(all(links.values()) for links in reported().values())
+
+    with contextlib.suppress(TimeoutError):
+        await until(are_up, on=[store.on_published(watch.KEY)], within_s=2 * TICK_S)
+    return reported()
 
 
 async def _exchange(ctx: Context, probes: dict[int, Probe]) -> dict[Probe, network.Outcome]:

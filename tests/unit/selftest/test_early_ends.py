@@ -103,7 +103,7 @@ async def test_what_the_cut_has_caused_is_no_obstacle(ctx, monkeypatch, answer):
 
 async def test_a_stopped_self_test_says_so_first_and_lists_what_is_missing(ctx, monkeypatch):
     async def survey(session, node):
-        session.facts["n1"] = Mock(used_ids={}, bridges={})
+        session.facts["n1"] = Mock(used_ids={}, bridges={}, hardware={})
 
     async def trials(session, vmids):
         session.add(report.Place("run", "n1", "local").row("ran", ms=1))

@@ -13,7 +13,7 @@ from kvorum.selftest import report, runs
 class ReportParameters(Parameters):
     anonymous: Boolean = Field(
         False,
-        description="Leave out names, addresses and error messages, and add the hardware, for a public report.",
+        description="Leave out names, addresses and error messages, and add the hardware, for a bug report.",
     )
 
 
