@@ -26,6 +26,7 @@ NO_SETTINGS = {
     "/nodes/{node}/qemu/{vmid}/resize", "/nodes/{node}/qemu/{vmid}/sendkey",
     "/nodes/{node}/qemu/{vmid}/unlink", "/kvorum/cluster/protection",
     "/nodes/{node}/lxc/{vmid}/resize", "/kvorum/cluster/problems/acknowledgement",
+    "/kvorum/nodes/{node}/qemu/{vmid}/check", "/kvorum/nodes/{node}/lxc/{vmid}/check",
     # This sets only the notes, by the same code as for a VM.
     "/nodes/{node}/lxc/{vmid}/snapshot/{snapname}/config",
     # This method has no 'delete', so clients remove a name server by leaving it out.

@@ -53,7 +53,7 @@ QUERY = {
     "timeframe": "hour", "schedule": "*/15", "node": "n1", "votes": 1, "path": "user.cfg", "disk": "/dev/sda",
     "type": "user", "feature": "snapshot", "fingerprint": ":".join(["00"] * 32), "poolid": "p100",
     "volume-group": "vg", "source": "shared:import/web/web.vmx", "copy": "disks", "vms": 100,
-    "zone": "z100", "ip": "10.7.100.9", "id": "root@pam", "guest": 100,
+    "zone": "z100", "ip": "10.7.100.9", "id": "root@pam", "guest": 100, "port": 8080, "vmid": 100,
 }  # fmt: skip
 """The values of the required parameters that are not in the path."""
 EXPECTED = {

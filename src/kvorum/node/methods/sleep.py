@@ -369,7 +369,7 @@ async def _follow_test(store: Store, node: str, schedule: str, log: TaskLog) -> 
         await _follow_sleep(store, node, sleep, log)
         if len(results := ways.read(Edit(store), node)) == len(Way):
             break
-        log.line(f"{node} has woken; it sleeps for the next test when it has taken its copies")
+        log.line(f"{node} has woken; it sleeps for the next test when it has caught up")
         if (following := await _next_sleep(store, node, sleep)) is None or following.testing is None:
             raise KvorumError(f"{node} has not finished the test; its journal says why.")
         sleep = following
