@@ -130,7 +130,9 @@ async def _skopeo(arguments: Sequence[str], folder: Path, proxy: str, deadline_s
             finally:
                 errors.cancel()
     except TimeoutError:
-        raise StorageError(f"the registry of '{about}' did not finish within {deadline_s:g} s") from None
+        remedy = "enter the tag yourself" if arguments[0] == "list-tags" else "try again later"
+        message = f"the registry of '{about}' did not finish within {deadline_s:g} s; {remedy}"
+        raise StorageError(message) from None
     reason = last_line.partition(" msg=")[2].strip('"').replace('\\"', '"') or last_line
     reason = reason.replace(f" docker://{about}", "").removeprefix("initializing source: ")
     reason = excerpt(reason, url_secrets(proxy), limit=400)

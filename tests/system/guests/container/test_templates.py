@@ -243,6 +243,15 @@ async def test_an_oci_image_is_pulled_as_a_template(world: World, address: str) 
 
 
 @pytest.mark.usefixtures("scratch")
+async def test_a_slow_list_of_tags_advises_to_type_the_tag(
+    world: World, address: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(registry, "TAGS_DEADLINE_S", 0.0)
+    with pytest.raises(KvorumError, match=r"did not finish .*; enter the tag yourself"):
+        await world.call("GET", "/nodes/n1/query-oci-repo-tags", {"reference": f"{address}/web"})
+
+
+@pytest.mark.usefixtures("scratch")
 async def test_a_failed_pull_says_why_and_leaves_nothing(
     world: World, address: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
