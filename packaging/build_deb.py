@@ -102,7 +102,7 @@ def add_files(content: Path, version: str) -> None:
         drop_in = (HERE / f"{unit}-drop-in.conf").read_text()
         put(content / f"usr/lib/systemd/system/{unit}.service.d/kvorum.conf", drop_in)
     put(content / "usr/share/kvorum/prometheus-alerts.yml", (HERE / "prometheus-alerts.yml").read_text())
-    for script in ("code-copies", "start-lxc"):
+    for script in ("add-uefi-loader", "code-copies", "start-lxc"):
         put(content / "usr/share/kvorum" / script, (HERE / script).read_text(), 0o755)
     modules = content / MODULES / "kvorum"
     put(content / "usr/share/kvorum/before_move.py", (modules / "moving/before_move.py").read_text(), 0o755)

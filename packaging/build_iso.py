@@ -23,8 +23,9 @@ FILES = Path(__file__).parent / "installer"
 PACKAGES = (
     *("linux-image-amd64", "initramfs-tools", "intel-microcode", "amd64-microcode"),
     *("firmware-realtek", "firmware-bnx2", "firmware-bnx2x", "firmware-qlogic"),
+    *("firmware-intel-graphics", "firmware-amd-graphics", "firmware-intel-misc", "firmware-misc-nonfree"),
     *("grub2-common", "grub-pc-bin", "grub-efi-amd64-signed", "shim-signed", "efibootmgr", "ucf"),
-    *("systemd-sysv", "systemd-timesyncd", "libpam-systemd", "udev", "console-setup", "kbd"),
+    *("systemd-sysv", "systemd-timesyncd", "libpam-systemd", "udev", "console-setup", "kbd", "whiptail"),
     *("ifupdown", "dhcpcd-base", "ethtool", "openssh-server", "curl"),
     *("lvm2", "thin-provisioning-tools", "fdisk", "dosfstools", "squashfs-tools", "smartmontools"),
     *("corosync-qdevice", "swtpm-tools", "virtiofsd", "pci.ids", "osinfo-db", "skopeo", "bash-completion"),
@@ -125,7 +126,7 @@ def _add_installer(system: Path, medium: Path, extra: Path) -> None:
     live = medium / "live"
     _put("lvmlocal.conf", live / "etc/lvm/lvmlocal.conf")
     _put("kvorum-installer.service", live / "etc/systemd/system/kvorum-installer.service")
-    for name in ("install.py", "first-boot", "kvorum-first-boot.service"):
+    for name in (*(path.name for path in FILES.glob("*.py")), "first-boot", "kvorum-first-boot.service"):
         _put(name, live / "opt/installer" / name)
     shutil.move(system / BOOT_LOADERS, live / "opt/installer")
     listing = ["dpkg-query", "--show", "--showformat=${Package} ${Version} ${source:Package}\n"]

@@ -338,7 +338,7 @@ def _type(name: str, row: Row) -> str:
         return "bond"
     if "vlan-raw-device" in row or "vlan-id" in row or re.fullmatch(r"\S+\.\d{1,4}", name):
         return "vlan"
-    return "alias" if ":" in name else "eth" if re.match(r"(eth|en|usb|wl)", name) else "unknown"
+    return "alias" if ":" in name else "eth" if re.match(r"(eth|en|nic\d|usb|wl)", name) else "unknown"
 
 
 def merged(configured: Mapping[str, Row], kernel_rows: Iterable[Row]) -> list[Row]:

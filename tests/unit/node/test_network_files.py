@@ -43,6 +43,11 @@ def test_the_address_that_is_shown_can_be_taken_out_and_the_other_stays(text: st
     assert configured_rows(Interfaces.parse(changed))["vmbr0"]["method"] == "static"
 
 
+def test_a_card_that_the_installer_has_named_is_a_card() -> None:
+    rows = configured_rows(Interfaces.parse("iface nic0 inet manual\n\niface nice inet manual\n"))
+    assert (rows["nic0"]["type"], rows["nice"]["type"]) == ("eth", "unknown")
+
+
 def test_a_bond_with_the_old_names_of_its_options_is_a_bond() -> None:
     text = "iface bond0 inet manual\n\tslaves eno1 eno2\n\tbond_miimon 100\n\tbond_mode active-backup\n"
     row = configured_rows(Interfaces.parse(text))["bond0"]
