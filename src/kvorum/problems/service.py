@@ -7,6 +7,7 @@ import os
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from functools import partial
+from pathlib import Path
 
 from kvorum.cluster.keys import page_certificate
 from kvorum.cluster.keys.page_certificate import FORMER
@@ -45,6 +46,14 @@ EXPIRY_S = 5.0
 _SILENT = frozenset({"node-offline", "node-away", "node-silent", "node-returning"})
 
 
+def add_image_check(checks: Checks, node: str, root: Path = Path("/")) -> None:
+    """Add the check of a node that was installed from the image. Other nodes don't load it."""
+    if (root / "etc/issue.d/kvorum.issue").exists():  # only the image's installer writes this file
+        from kvorum.problems.checks import image
+
+        checks.add("image", partial(image.check, node, root), every_s=image.EVERY_S)
+
+
 def add_checks(
     checks: Checks, node_storages: Storages, manager: GuestManager, device: LocalDevice, *, installed: bool
 ) -> None:
@@ -63,6 +72,7 @@ def add_checks(
     if installed:
         checks.add("host-name", partial(host_name.check, store), on=[members, kernel.changes], every_s=30)
         checks.add("root-password", partial(root_password.check, store.node, HostFiles()))
+        add_image_check(checks, store.node)
         checks.add("clock", partial(clock.check, store.node), every_s=30)
         find = partial(file_systems.check, store.node, file_systems.folders(Paths.system()))
         checks.add("file-systems", find, every_s=file_systems.EVERY_S)

@@ -235,6 +235,16 @@ export const deProblems: Shape<typeof enProblems> = {
       "Der Name {node} wird nicht aufgelöst. In Zertifikat und Mails fehlt die Domain.|Tragen Sie dort „ADRESSE {node}.DOMAIN {node}“ in /etc/hosts ein.",
     "root-without-password":
       "Root hat auf {node} kein Passwort und kann sich dort nicht an der Weboberfläche anmelden.|Führen Sie auf {node} „pvenode setup“ oder „passwd root“ aus.",
+    "card-not-pinned":
+      "Eine weitere NVMe-Platte oder PCIe-Karte kann die Netzwerkkarte {name} von {node} umbenennen. Der Knoten verliert dann sein Netz.|Binden Sie den Namen an die Karte. Führen Sie auf {node} aus: {command}",
+    "no-uefi-loader":
+      "{node} bootet nur im Legacy-Modus, also nicht mehr, wenn die Firmware auf UEFI wechselt.|Führen Sie auf {node} „/usr/share/kvorum/add-uefi-loader“ aus.",
+    "firmware-missing":
+      "Auf {node} fehlt die Firmware für die Grafik- oder Netzwerkkarte.|Führen Sie auf {node} „{command}“ aus, und starten Sie den Knoten neu.",
+    "system-in-common-group":
+      "{node} bootet womöglich das falsche System oder gar nicht, solange die Platte eines anderen Servers angeschlossen ist, der vom Image installiert wurde.|Schließen Sie eine solche Platte nur im laufenden Betrieb an, und benennen Sie ihre Volume-Group vor einem Neustart um. Bestätigen Sie dann diesen Eintrag, oder installieren Sie {node} vom aktuellen Image neu.",
+    "small-metadata-area":
+      "Die Volume-Group kvorum auf {node} hat nur Platz für etwa 1.400 Disks und Snapshots.|Braucht {node} mehr, installieren Sie den Knoten vom aktuellen Image neu. Sonst bestätigen Sie diesen Eintrag: Ein anderer warnt, bevor der Platz ausgeht.",
     "host-name-ambiguous":
       "Der Name {node} zeigt auf keine Adresse des Knotens ({addresses}).|Tragen Sie in /etc/hosts die Adresse ein, unter der andere Knoten ihn erreichen sollen.",
     "storage-unavailable":
