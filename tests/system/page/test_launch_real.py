@@ -123,3 +123,28 @@ def test_a_windows_iso_gets_its_hardware_and_drivers_in_both_dialogs(
     assert config["ide0"].startswith("shared:iso/b.iso") and config["ide2"].startswith("shared:iso/a.iso")
     assert "size=64G" in config["scsi0"] and "pre-enrolled-keys=1" in config["efidisk0"]
     assert "v2.0" in config["tpmstate0"] and config["net0"].startswith("virtio")
+
+
+def test_an_iso_proposes_its_processor_and_warns_of_another_architecture(
+    served: tuple[ServedCluster, Publishers], root: Page
+) -> None:
+    cluster, dialog = served[0], root.get_by_role("dialog")
+    (folder := cluster.nodes.root / "shared/template/iso").mkdir(parents=True, exist_ok=True)
+    for name, label in (("arm", "Debian 13.1.0 arm64 n"), ("rocky", "Rocky-10-0-x86_64-dvd")):
+        (folder / f"{name}.iso").write_bytes(iso(label))
+    open_wizard(root)
+    expect(root.locator("#vmid")).not_to_have_value("", **LONG)
+    vmid = root.locator("#vmid").input_value()
+    press(root, "Next")
+    root.locator("#image").select_option("shared:iso/arm.iso")
+    expect(dialog).to_contain_text("This image is for arm64 and will not boot.", **LONG)
+    press(root, "Cancel")
+
+    root.get_by_role("button", name="Create VM").click()
+    root.locator("#field-image").select_option("shared:iso/arm.iso")
+    expect(dialog).to_contain_text("This image is for arm64 and will not boot.")
+    root.locator("#field-image").select_option("shared:iso/rocky.iso")
+    expect(dialog.get_by_label("Storage")).not_to_have_value("", **LONG)
+    with root.expect_request(lambda sent: sent.method == "POST" and sent.url.endswith("/qemu")) as creation:
+        press(root, "Create and start")
+    assert "x86-64-v3" in str(creation.value.post_data) and vmid in str(creation.value.post_data)

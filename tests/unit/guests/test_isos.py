@@ -73,6 +73,31 @@ def test_the_database_gives_the_name_and_the_needs(tmp_path: Path) -> None:
     assert [system(tmp_path, iso(label)).ostype for label in ("SEVEN_", "TEN_")] == ["win7", "win11"]
 
 
+@pytest.mark.parametrize(
+    ("label", "name", "cpu", "architecture"),
+    [
+        ("Rocky-10-0-x86_64-dvd", "a.iso", "x86-64-v3", ""),
+        ("CentOS-Stream-10-BaseOS-x86_64", "a.iso", "x86-64-v3", ""),
+        ("RHEL-10-1-BaseOS-x86_64", "a.iso", "x86-64-v3", ""),
+        ("", "AlmaLinux-10.0-x86_64-boot.iso", "x86-64-v3", ""),
+        ("AlmaLinux-10-0-x86_64_v2-dvd", "a.iso", "", ""),
+        ("Rocky-8-10-x86_64-dvd", "Rocky-8.10-x86_64-dvd1.iso", "", ""),
+        ("CentOS 7 x86_64", "CentOS-7-x86_64-DVD-1908.iso", "", ""),
+        ("Debian 13.1.0 arm64 n", "a.iso", "", "arm64"),
+        ("Fedora-S-dvd-ppc64le-42", "a.iso", "", "ppc64le"),
+        ("CCCOMA_A64FRE_EN-US_DV9", "a.iso", "", "A64"),
+        ("CDROM", "alpine-virt-3.22.0-aarch64.iso", "", "aarch64"),
+        ("Debian 13.1.0 amd64 n", "tools-for-arm64.iso", "", ""),
+        ("CDROM", "swarm64.iso", "", ""),
+    ],
+)
+def test_an_image_names_the_processor_that_it_needs(
+    tmp_path: Path, label: str, name: str, cpu: str, architecture: str
+) -> None:
+    found = system(tmp_path, iso(label), name)
+    assert (found.cpu, found.other_architecture) == (cpu, architecture)
+
+
 def test_the_cd_with_the_drivers_is_no_system(tmp_path: Path) -> None:
     assert system(tmp_path, iso("virtio-win-0.1.271")) == System("virtio-win-0.1.271", has_drivers=True)
 

@@ -3140,6 +3140,8 @@ export interface Answers {
       memory: number;
       disk: number;
       drivers: 0 | 1;
+      cpu?: string;
+      architecture?: string;
     }>;
   };
   "POST /kvorum/nodes/{}/storage/{}/repair": { data: string };

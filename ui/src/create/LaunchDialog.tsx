@@ -56,7 +56,8 @@ export function LaunchDialog({ cluster, node: firstNode, source, onWizard, onClo
     const size = sizes.find((each) => each.size === values.size);
     if (size === undefined) throw new Error(l.preparing);
     const vmid = values.vmid || (await nextId());
-    return createGuest(node, installSettings({ ...values, vmid }, size, formatOn(values.storage ?? "")));
+    const iso = isos.find(({ volid }) => volid === values.image);
+    return createGuest(node, installSettings({ ...values, vmid }, size, formatOn(values.storage ?? ""), iso));
   };
   const offered = { size: "small", storage: proposed.storage, bridge: proposed.bridge };
   const save = async (values: Values) => {
@@ -163,7 +164,8 @@ function useIsoFields(node: string, edits: Values) {
       hint: values.drivers ? l.loadDriver : t.wizard.driversText,
     },
   ];
-  const hint = iso && (iso.ostype ? l.recognized(iso.title) : iso.drivers ? l.onlyDrivers : l.unknown);
+  const system = iso && (iso.ostype ? l.recognized(iso.title) : iso.drivers ? l.onlyDrivers : l.unknown);
+  const hint = iso?.architecture ? l.otherArchitecture(iso.architecture) : system;
   return { iso, options, fields, hint, error, proposed: { ostype, drivers: driversAmong(isos) } };
 }
 

@@ -5,6 +5,7 @@ import type { Iso } from "../api/launch";
 import { DEFAULT_DISK, type DiskForm } from "../hardware/disk";
 import { CdFields, DiskFields, ImportField } from "../hardware/drives";
 import { CpuFields, MemoryFields, NicFields, DEFAULT_NIC } from "../hardware/fields";
+import { useLaunchText } from "../i18n/launch";
 import { useText } from "../i18n/text";
 import { systemNames } from "../options/systems";
 import { CheckField, plain, SelectField } from "../shell/fields";
@@ -33,6 +34,7 @@ interface Props {
 const MAX_DISKS = 4;
 
 export function StepFields({ step, draft, cluster, isos, errors, onChange }: Props) {
+  const launch = useLaunchText();
   const t = useText();
   const set = (changes: Partial<Draft>) => onChange({ ...draft, ...changes });
   const { node } = draft;
@@ -82,7 +84,8 @@ export function StepFields({ step, draft, cluster, isos, errors, onChange }: Pro
           />
         </>
       );
-    case "system":
+    case "system": {
+      const architecture = isos.find(({ volid }) => volid === draft.cd)?.architecture;
       return (
         <>
           <CdFields
@@ -90,7 +93,7 @@ export function StepFields({ step, draft, cluster, isos, errors, onChange }: Pro
             label={t.wizard.cd}
             cd={draft.cd}
             onChange={(cd) => set({ cd })}
-            error={errors.ide2}
+            error={errors.ide2 ?? (architecture && launch.otherArchitecture(architecture))}
           />
           <SelectField
             id="ostype"
@@ -126,6 +129,7 @@ export function StepFields({ step, draft, cluster, isos, errors, onChange }: Pro
           />
         </>
       );
+    }
     case "disks":
       return <Disks draft={draft} errors={errors} onChange={onChange} />;
     case "cpu":

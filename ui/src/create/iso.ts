@@ -29,7 +29,8 @@ export function withIso(draft: Draft, iso: Iso, isos: readonly Iso[]): Draft {
   const disks = next.disks.map((disk, at) =>
     at === 0 ? { ...disk, gib: atLeast(disk.gib, iso.disk) } : disk,
   );
-  return { ...next, disks, memory: atLeast(next.memory, iso.memory) };
+  const cpu = { ...next.cpu, type: next.cpu.type || (iso.cpu ?? "") };
+  return { ...next, cpu, disks, memory: atLeast(next.memory, iso.memory) };
 }
 
 /** Returns the sizes, raised to a system's needs. Of two equal ones, the `chosen` or the later one stays. */
@@ -48,13 +49,13 @@ export function sizesFor(sizes: readonly Size[], iso: Iso | undefined, ostype: s
 }
 
 /** Returns the API parameters that create and start a VM from the short dialog's values. */
-export function installSettings(values: Values, size: Size, format: string): Settings {
+export function installSettings(values: Values, size: Size, format: string, iso?: Iso): Settings {
   const { vmid = "", name = "", image = "", ostype = "", drivers = "", storage = "", bridge, pool } = values;
   const draft: Draft = {
     ...{ node: "", vmid, name, ostype, drivers, cd: image, onboot: values.onboot !== "0" },
     ...{ agent: true, serial: false, memory: String(size.memory), balloon: "" },
     disks: [{ ...DEFAULT_DISK, storage, format, gib: String(size.disk) }],
-    cpu: { sockets: "1", cores: String(size.cores), type: "", limit: "" },
+    cpu: { sockets: "1", cores: String(size.cores), type: iso?.cpu ?? "", limit: "" },
     nic: bridge ? { model: "virtio", mac: "", options: { bridge } } : undefined,
   };
   const settings = settingsOf(withSystem(draft, ostype), diskValue, (cd) => `${cd},media=cdrom`);

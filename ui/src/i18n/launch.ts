@@ -12,6 +12,8 @@ const en = {
   downloadsSigned: "The node downloads this image once, and checks its checksum and signature.",
   mayNotDownload: "The node does not have this image, and you may not download it.",
   recognized: (title: string) => `Recognized as ${title}. You install it on the console.`,
+  otherArchitecture: (name: string) =>
+    `This image is for ${name} and will not boot. Get the one for x86_64 or amd64.`,
   unknown: "Kvorum does not recognize this image. Check the operating system below.",
   onlyDrivers: "This image has only drivers for Windows. Choose the image of Windows itself.",
   loadDriver: "Windows Setup finds the disk after “Load driver”, with the folder vioscsi on this CD.",
@@ -60,6 +62,8 @@ const de: Shape<typeof en> = {
   downloadsSigned: "Der Knoten lädt dieses Image einmal herunter und prüft Prüfsumme und Signatur.",
   mayNotDownload: "Der Knoten hat dieses Image nicht, und Sie dürfen es nicht herunterladen.",
   recognized: (title) => `Als ${title} erkannt. Die Installation läuft in der Konsole.`,
+  otherArchitecture: (name) =>
+    `Dieses Image ist für ${name} und bootet hier nicht. Nehmen Sie das für x86_64 oder amd64.`,
   unknown: "Kvorum erkennt dieses Image nicht. Prüfen Sie unten das Betriebssystem.",
   onlyDrivers: "Dieses Image enthält nur Treiber für Windows. Wählen Sie das Image von Windows selbst.",
   loadDriver:

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import takewhile
 
 from kvorum.operations.vm.images.iso_header import Header
@@ -41,6 +41,16 @@ _LINUX = re.compile(
     r"linux|debian|ubuntu|fedora|centos|rhel|rocky|alma|suse|alpine|nixos|gentoo|manjaro|kali|^arch_", re.I
 )
 _BSD = re.compile(r"bsd|opnsense|pfsense", re.I)
+_NEEDS_V3 = re.compile(r"(rocky|alma|centos|rhel|oracle|^ol)[a-z _-]{0,20}1\d(?!\d)", re.I)
+"""Matches Red Hat Enterprise Linux from version 10 on, and its rebuilds."""
+_FOR_V2 = re.compile(r"x86[_-]64[_-]v2", re.I)
+"""Matches AlmaLinux' images for older processors."""
+_OTHER_ARCHITECTURE = re.compile(
+    r"(?<![a-z0-9])(aarch64|arm64|armhf|armel|armv7l?|a64(?=fre)|ppc(64(le|el)?)?|powerpc(64)?|s390x?|riscv64"
+    r"|loong(arch)?64|mips(64)?(el)?|sparc64|ia64)(?:(?![a-z0-9])|(?=fre))",
+    re.I,
+)
+_PC = re.compile(r"x86|x64|amd64|i[3-6]86", re.I)
 
 
 @dataclass(frozen=True, slots=True)
@@ -53,10 +63,25 @@ class System:
     disk_gib: int = 0
     has_drivers: bool = False
     """Whether the image has Windows' VirtIO drivers instead of a system."""
+    cpu: str = ""
+    """The CPU type that the system needs, if the default one is too old."""
+    other_architecture: str = ""
+    """The image's word for its architecture, if no VM on a PC can boot it."""
 
 
 def recognize(name: str, header: Header, media: Iterable[Medium]) -> System:
     """Returns the system on the image whose file has this name."""
+    texts = (header.label, name)
+    needs_v3 = any(map(_NEEDS_V3.search, texts)) and not any(map(_FOR_V2.search, texts))
+    other = _OTHER_ARCHITECTURE.search(header.label) or _OTHER_ARCHITECTURE.search(name)
+    return replace(
+        _system(name, header, media),
+        cpu="x86-64-v3" if needs_v3 else "",
+        other_architecture=other[0] if other and not _PC.search(header.label) else "",
+    )
+
+
+def _system(name: str, header: Header, media: Iterable[Medium]) -> System:
     label = header.label
     if _DRIVERS.match(label or name):
         return System(label, has_drivers=True)

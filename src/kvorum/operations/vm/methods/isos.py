@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TypedDict
+from typing import NotRequired, TypedDict
 
 from kvorum.core.ids import VolumeId
 from kvorum.interface import Context, NodeName, Parameters, Privilege, StorageName, Where, method
@@ -30,6 +30,10 @@ class IsoRow(TypedDict):
     disk: int
     drivers: bool
     """Whether the image has Windows' VirtIO drivers instead of a system."""
+    cpu: NotRequired[str]
+    """The CPU type that the system needs, if the default one is too old."""
+    architecture: NotRequired[str]
+    """The image's architecture, such as ``aarch64``, if no VM on a PC can boot it."""
 
 
 @method("GET", "/kvorum/nodes/{node}/storage/{storage}/isos", permission=_SEES, where=Where.NODE,
@@ -53,5 +57,9 @@ def _rows(volumes: list[VolumeId], headers: list[iso_header.Header]) -> list[Iso
             volid=str(volume), title=system.title, ostype=system.ostype, memory=system.memory_mib,
             disk=system.disk_gib, drivers=system.has_drivers,
         )  # fmt: skip
+        if system.cpu:
+            row["cpu"] = system.cpu
+        if system.other_architecture:
+            row["architecture"] = system.other_architecture
         rows.append(row)
     return rows
