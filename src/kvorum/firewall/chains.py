@@ -35,7 +35,7 @@ from kvorum.firewall.model import (
     Service,
     Span,
 )
-from kvorum.firewall.steps import Among, Chain, Origin, Step, Trait, Why
+from kvorum.firewall.steps import Among, Chain, Origin, Step, Trait, Why, single
 from kvorum.firewall.values import merged
 
 IN, OUT, FORWARD = Direction.IN, Direction.OUT, Direction.FORWARD
@@ -154,12 +154,11 @@ def node_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> d
         (OUT, shared.policy_out, own.log_level_out),
         (FORWARD, shared.policy_forward, own.log_level_forward),
     ):
-        rules = [
-            *rule_steps("host", host.rules, direction, cluster, {}),
-            *rule_steps("cluster", cluster.rules, direction, cluster, {}),
-        ]
-        if direction is FORWARD and not rules and policy is Action.ACCEPT:
+        own_rules = list(rule_steps("host", host.rules, direction, cluster, {}))
+        shared_rules = list(rule_steps("cluster", cluster.rules, direction, cluster, {}))
+        if direction is FORWARD and not (own_rules or shared_rules) and policy is Action.ACCEPT:
             continue
+        rules = [*own_rules, *(_relayed(needs) if direction is FORWARD else ()), *shared_rules]
         if direction is IN:
             managers = _management(cluster, needs)
             rules = [part for step in rules for part in _sparing(step, managers)]
@@ -167,6 +166,17 @@ def node_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> d
         guards = (*_needed(direction, own, needs), *_node_guards(direction, cluster, own))
         chains[direction] = Chain(direction, guards, (), (*rules, _policy(policy, level)))
     return chains
+
+
+def _relayed(needs: Needs) -> Iterator[Step]:
+    """Accepts a forward's connection that another node has admitted and passed on under its own address.
+
+    With br_netfilter, the guest's node sees that connection in its bridge, but can't know the client.
+    """
+    for each in needs.forwards if needs.relays else ():
+        service = Service(each.protocol, dest_ports=_joined([each.guest_ports]))
+        dest = Among((single(each.address),))
+        yield _accept(Why.CLUSTER, source=Among(needs.relays, "relays"), dest=dest, service=service)
 
 
 def forward_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -> dict[Direction, Chain]:
@@ -186,7 +196,7 @@ def forward_chains(cluster: ClusterFirewall, host: HostFirewall, needs: Needs) -
         found = (*rule_steps("host", host.rules, direction, cluster, {}), *relayed, *shared)
         return [step for step in found if not step.service or step.service.protocol in (TCP, UDP)]
 
-    incoming = [step for step in steps(IN) if not _is_catch_all(step)]
+    incoming = [step for step in steps(IN) if not is_catch_all(step)]
     if BLACKLIST in cluster.ipsets or any(step.action is not Action.ACCEPT for step in incoming):
         guards = (*_blacklist(cluster), _accept(Why.ESTABLISHED, trait=Trait.ESTABLISHED))
         chains[IN] = Chain(IN, guards, (), (*incoming, _accept(Why.FORWARDED)))
@@ -206,7 +216,7 @@ def forwarded_services(forwards: Sequence[Forwarded]) -> list[Service]:
     return [Service(protocol, dest_ports=_joined(ranges)) for protocol, ranges in found if ranges]
 
 
-def _is_catch_all(step: Step) -> bool:
+def is_catch_all(step: Step) -> bool:
     """Returns whether a rule only blocks all the rest, as the policy does. Neither closes a forward."""
     names_something = step.source or (step.service and step.service.dest_ports)
     return step.origin.why is Why.RULE and step.action is not Action.ACCEPT and not names_something

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from kvorum.firewall import edits, stored
-from kvorum.firewall.chains import rule_steps
+from kvorum.firewall.chains import is_catch_all, rule_steps
 from kvorum.firewall.document import Level, Part
 from kvorum.firewall.model import CLUSTER_FILE, LOCAL_NETWORK, MANAGEMENT, TCP, UDP, Action, Direction, Span
 from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
@@ -101,7 +101,7 @@ def _remove_member(edit: Edit, cidr: str) -> None:
 
 
 def keep_forwards_open(edit: Edit) -> None:
-    """Accept each forward's ports before the ``IN`` rules that name them. Those used to spare a forward."""
+    """Accept each forward's ports before the ``IN`` rules that would block it. Those used to spare it."""
     hosts = [Target(Level.HOST, node) for node in edit.store.names("nodes")]
     for forward in forwards.parse(edit.text(forwards.FILE)):
         for target in (*hosts, CLUSTER):
@@ -112,22 +112,28 @@ def keep_forwards_open(edit: Edit) -> None:
 
 
 def _first_blocking(edit: Edit, target: Target, forward: forwards.Forward) -> int | None:
-    """Returns the position of a file's first ``IN`` rule that stops any client of a forward by its port."""
+    """Returns the position of a file's first ``IN`` rule that stops any client of a forward."""
     own = target.resolved(edit.text)
     for step in rule_steps("", own.rules, Direction.IN, stored.cluster(edit.text), {}):
-        service = step.service
-        if step.action is Action.ACCEPT or step.source or service is None:
+        if step.action is Action.ACCEPT or is_catch_all(step):
             continue
+        if (service := step.service) is None:
+            return step.origin.pos
         protocol = {TCP: "tcp", UDP: "udp"}.get(service.protocol, "")
-        if any(forward.meets(protocol, range(low, high + 1)) for low, high in service.dest_ports):
+        named = service.dest_ports or ((0, 65535),)
+        if any(forward.meets(protocol, range(low, high + 1)) for low, high in named):
             return step.origin.pos
     return None
 
 
 def _exception(id: str) -> str:
-    """Returns the rule that keeps the forward with an id such as ``tcp-8080`` open."""
+    """Returns the rule that keeps the forward with an id such as ``tcp-8080`` open.
+
+    A forward takes only IPv4. Without its source, the rule would open the node's own port for IPv6.
+    """
     protocol, _, ports = id.partition("-")
-    return f"IN ACCEPT -p {protocol} -dport {ports.replace('-', ':')} # keeps the forward open"
+    service = f"-p {protocol} -dport {ports.replace('-', ':')}"
+    return f"IN ACCEPT -source 0.0.0.0/0 {service} # keeps the forward open"
 
 
 def _files_with_exception(edit: Edit, id: str) -> list[str]:
@@ -139,7 +145,8 @@ def _forward(edit: Edit, id: str) -> str | None:
     return f"forward {id} (IN ACCEPT)" if _files_with_exception(edit, id) else None
 
 
-def _remove_exception(edit: Edit, id: str) -> None:
+def remove_exception(edit: Edit, id: str) -> None:
+    """Remove the rules with which the upgrade has kept a forward open."""
     for path in _files_with_exception(edit, id):
         lines = edit.text(path).splitlines(keepends=True)
         edit.update(path, "".join(line for line in lines if line.rstrip("\r\n") != _exception(id)))
@@ -150,5 +157,5 @@ GUESTS = Kind("guests", ("firewall",), _guests, _filter_guests)
 NODE = Kind(openings.NODE, ("firewall", "nodes"), _node, _filter_node)
 ALIAS = Kind("local-network", ("firewall",), _alias, _remove_alias)
 MEMBER = Kind("management", ("firewall",), _member, _remove_member)
-FORWARD = Kind("forward", ("firewall", "nodes"), _forward, _remove_exception)
+FORWARD = Kind("forward", ("firewall", "nodes"), _forward, remove_exception)
 KINDS = (CARD, GUESTS, NODE, ALIAS, MEMBER, FORWARD)

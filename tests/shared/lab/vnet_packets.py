@@ -464,8 +464,6 @@ def forward_rules(folder: Path, bridges: str) -> None:
         (f"[RULES]\nFORWARD DROP -source {OUTSIDE} -dest 10.7.0.101", UDP, (ROUTER,)),
         (f"policy_forward: DROP\n[RULES]\nFORWARD ACCEPT -source {OUTSIDE} {to_guest}", TCP, (OUTSIDE,)),
     ):
-        if bridges == "filtered" and "policy_forward" in rules:
-            continue  # the guest's node then filters the bridged frames too, as the manual says
         chains = load(rules)
         for client, address in itertools.product(both, paths):
             check(client, address, protocol, client in admitted, rules)

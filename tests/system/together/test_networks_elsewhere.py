@@ -18,8 +18,10 @@ from kvorum.core.errors import ParameterError
 from kvorum.firewall.isolated import Isolation
 from kvorum.firewall.loader import Loader
 from kvorum.firewall.methods import in_force
+from kvorum.firewall.openings import keep_forwards_open
 from kvorum.interface import Context, Identity
 from kvorum.network.vnets import stored
+from kvorum.store import Edit, edit_files
 
 NETWORKS, FIREWALL = "/kvorum/cluster/networks", "/nodes/n1/qemu/100/firewall"
 RULE = {"type": "in", "action": "ACCEPT", "enable": 1}
@@ -162,3 +164,15 @@ async def test_a_move_applies_a_simple_zone(three_nodes: ThreeNodes) -> None:
         None,
         100,
     )
+
+
+async def test_a_removed_forward_takes_the_rule_that_kept_it_open(three_nodes: ThreeNodes) -> None:
+    nodes, rules = three_nodes, "[RULES]\nIN DROP -p tcp -dport 8080\n"
+    await nodes.call("POST", "/kvorum/cluster/networks", {"name": "lab"})
+    await nodes.create(100, net0="virtio,bridge=lab")
+    await nodes.call("POST", "/kvorum/cluster/forwards", {"port": 8080, "vmid": 100})
+    await nodes.store.write("firewall/cluster.fw", rules)
+    await edit_files(nodes.store, keep_forwards_open, who="root@pam")
+    assert "IN ACCEPT" in Edit(nodes.store).text("firewall/cluster.fw")
+    await nodes.call("DELETE", "/kvorum/cluster/forwards/8080")
+    assert Edit(nodes.store).text("firewall/cluster.fw") == rules

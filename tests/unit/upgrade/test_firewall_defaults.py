@@ -232,14 +232,29 @@ def test_only_an_old_backup_gets_its_unfiltered_cards_written_out(rules: str) ->
     )
 
 
-async def test_a_forward_stays_open_behind_a_rule_that_used_to_spare_it(cluster: Cluster) -> None:
-    rules = "[RULES]\nIN DROP -source 192.0.2.6\nIN DROP -p tcp -dport 8000:8090\nIN DROP\n"
+@pytest.mark.parametrize(
+    ("rule", "kept"),
+    [
+        ("IN DROP -p tcp -dport 8000:8090", ["tcp-8080"]),
+        ("IN REJECT -source 192.0.2.0/24 -p udp", ["udp-8080"]),
+        ("IN DROP -source 192.0.2.6", ["tcp-8080", "udp-8080", "tcp-9000"]),
+        ("IN DROP -source 192.0.2.6 -p tcp -dport 22", []),
+        ("IN DROP -p tcp", []),
+    ],
+)
+async def test_a_forward_stays_open_behind_a_rule_that_used_to_spare_it(
+    cluster: Cluster, rule: str, kept: list[str]
+) -> None:
+    rules = f"[RULES]\nIN ACCEPT -source 192.0.2.5\n{rule}\nIN DROP\n"
     forwards = "".join(f"forward: {id}\n\tguest 100\n\n" for id in ("tcp-8080", "udp-8080", "tcp-9000"))
     files = {**IN_FORCE, DC: ON + rules, "sdn/forwards.cfg": forwards}
     await cluster.upgraded(files, release="0.6.0")
-    exception = "IN ACCEPT -p tcp -dport 8080 # keeps the forward open\n"
-    assert cluster.text(DC) == ON + rules.replace("IN DROP -p", f"{exception}IN DROP -p")
-    assert cluster.text("openings") == "forward:tcp-8080\n"
-    await edit_files(cluster.store, lambda edit: FORWARD.close(edit, "tcp-8080"), who="root@pam")
+    # A forward takes only IPv4, so the node's own port must stay closed for IPv6.
+    form = "IN ACCEPT -source 0.0.0.0/0 -p {} -dport {} # keeps the forward open\n"
+    exceptions = "".join(form.format(*id.split("-")) for id in kept)
+    assert cluster.text(DC) == ON + rules.replace(rule, exceptions + rule)
+    assert sorted(cluster.text("openings").split()) == sorted(f"forward:{id}" for id in kept)
+    for id in kept:
+        await edit_files(cluster.store, lambda edit, id=id: FORWARD.close(edit, id), who="root@pam")
     await cluster.upgrade.migrate_store()
     assert cluster.text(DC) == ON + rules

@@ -192,6 +192,7 @@ def _warn_of_route(ctx: Context, forward: Forward) -> None:
 )
 async def remove_forward(ctx: Context, p: Named) -> None:
     """Remove a port forward. Its open connections end."""
+    from kvorum.firewall.openings import remove_exception  # lazy: pveproxy does not need the rules' parser
 
     def change(edit: Edit) -> None:
         file = forwards.parse_file(edit.text(FILE))
@@ -204,6 +205,7 @@ async def remove_forward(ctx: Context, p: Named) -> None:
                 hint = f"for the other one, add '--protocol {other}'"
             raise KvorumError(f"a forward of {forwards.label(p.protocol, ports)} does not exist; {hint}")
         edit.write(FILE, file.without(section).render())
+        remove_exception(edit, section.id)  # it would now open the nodes' own port
 
     await edit_files(ctx.store, change, who=ctx.identity.name)
     await changes.until_forwarded(ctx)
