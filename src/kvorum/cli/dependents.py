@@ -6,6 +6,7 @@ A script is never asked. It gets the server's warnings after the change.
 from __future__ import annotations
 
 import os
+import re
 import sys
 from collections.abc import Mapping
 from pathlib import Path
@@ -22,11 +23,15 @@ def is_typed() -> bool:
     """Returns whether a person has typed this command at a terminal.
 
     A script may have a terminal too. But only a shell with a prompt gives each command a process group of its
-    own, apart from sudo, which does that in scripts as well.
+    own within the shell's session. The command of ``ssh -t``, which programs use, leads a session instead.
     """
-    if not (sys.stdin.isatty() and sys.stderr.isatty()) or os.getpgrp() != os.getpid():
+    if not (sys.stdin.isatty() and sys.stderr.isatty()):
         return False
-    return text_in(Path(f"/proc/{os.getppid()}/comm")).strip() != "sudo"
+    started, parent = os.getpid(), os.getppid()
+    # sudo may make a process group in scripts as well, so the first sudo stands for the command.
+    while found := re.match(r"\d+ \(sudo\) . (\d+)", text_in(Path(f"/proc/{parent}/stat"))):
+        started, parent = parent, int(found[1])
+    return os.getpgid(started) == started != os.getsid(started)
 
 
 def confirm(client: Client, method: MethodEntry, parameters: Mapping[str, str | list[str]]) -> None:

@@ -7,6 +7,7 @@ import pty
 import select
 import sys
 import time
+from collections.abc import Sequence
 from pathlib import Path
 
 import pytest
@@ -17,17 +18,21 @@ PASSWORD = "Please enter superuser (root) password for '198.18.10.1': "
 DEADLINE_S = 20.0
 
 
+SCRIPT = ("/bin/sh", "-c", '"$@"; exit $?', "script")
+PROMPT = ("/bin/sh", "-mc", '"$@"; exit $?', "prompt")
+"""A shell with job control, as at a prompt."""
+
+
 class Terminal:
     """Runs a command on its own terminal."""
 
-    def __init__(self, root: Path, *argv: str, program: str = "pvecm", in_script: bool = False) -> None:
+    def __init__(self, root: Path, *argv: str, program: str = "pvecm", through: Sequence[str] = ()) -> None:
         self.seen = ""
         self._pid, self._fd = pty.fork()
         if self._pid == 0:
             code = "import sys; from kvorum.cli.main import main; sys.exit(main(sys.argv[1], sys.argv[2:]))"
             os.environ["KVORUM_ROOT"] = str(root)
-            script = ["/bin/sh", "-c", '"$@"; exit $?', "script"] if in_script else []
-            words = [*script, sys.executable, "-c", code, program, *argv]
+            words = [*through, sys.executable, "-c", code, program, *argv]
             os.execv(words[0], words)
 
     def expect(self, text: str) -> None:
@@ -204,12 +209,19 @@ def dependents(api, *, breaks: bool) -> None:
     api.answer("DELETE /storage/fast", None)
 
 
-@pytest.mark.parametrize("answer", ["yes", "no", ""])
+def sudo(folder: Path) -> tuple[str, ...]:
+    """Returns a command that stays its argument's parent under the name sudo."""
+    (folder / "sudo").symlink_to("/bin/sh")
+    return (str(folder / "sudo"), *SCRIPT[1:])
+
+
+@pytest.mark.parametrize(("answer", "with_sudo"), [("yes", False), ("no", False), ("", False), ("no", True)])
 def test_a_typed_removal_shows_the_dependents_and_asks_if_one_breaks(
-    api, tmp_path: Path, answer: str
+    api, tmp_path: Path, answer: str, with_sudo: bool
 ) -> None:
     dependents(api, breaks=bool(answer))
-    terminal = Terminal(tmp_path, "remove", "fast", program="pvesm")
+    through = (*PROMPT, *sudo(tmp_path)) if with_sudo else PROMPT
+    terminal = Terminal(tmp_path, "remove", "fast", program="pvesm", through=through)
     terminal.expect("These guests need it: VM 100.\n")
     if answer:
         terminal.expect("Continue all the same (yes/no)? ")
@@ -218,8 +230,15 @@ def test_a_typed_removal_shows_the_dependents_and_asks_if_one_breaks(
     assert (api.requests[-1][0] == "DELETE") == (answer != "no")
 
 
-def test_a_script_at_a_terminal_is_not_asked(api, tmp_path: Path) -> None:
+@pytest.mark.parametrize("way", ["script", "sudo in a script", "ssh -t"])
+def test_a_program_at_a_terminal_is_not_asked(api, tmp_path: Path, way: str) -> None:
     dependents(api, breaks=True)
-    terminal = Terminal(tmp_path, "remove", "fast", program="pvesm", in_script=True)
+    ways = {
+        "script": (*PROMPT, *SCRIPT),
+        "sudo in a script": (*PROMPT, *SCRIPT, *sudo(tmp_path)),
+        "ssh -t": (),
+    }
+    terminal = Terminal(tmp_path, "remove", "fast", program="pvesm", through=ways[way])
+    terminal.type("no")
     assert terminal.end() == 0
     assert [request[0] for request in api.requests] == ["DELETE"]
