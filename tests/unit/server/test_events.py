@@ -432,3 +432,21 @@ async def test_a_change_of_the_problems_or_of_the_qdevices_vote_is_sent(cluster:
         problem = STORE_DOWN.at(Object.node("n1"), node="n1")
         await cluster.n1.store.publish(report.KEY, report.encode("n1", [problem]))
         await stream.until("problems")
+
+
+async def test_a_user_who_has_lost_a_right_between_two_streams_reads_all_again(cluster: "Cluster") -> None:
+    root = await cluster.login()
+    joe, url = await tenant(cluster, root), f"{cluster.n1.url}/api2/json/access/acl"
+    async with listening(cluster, headers=joe) as stream:
+        await stream.until("hello")
+        last_id = stream.last
+    async with listening(cluster) as witness:
+        await witness.until("hello")
+        grant = {"path": "/vms/100", "users": "joe@pve", "roles": "PVEAuditor", "delete": "1"}
+        async with cluster.client.put(url, headers=root, data=grant) as answer:
+            assert answer.status == 200
+        while (await witness.until("store"))["path"] != "user.cfg":
+            pass
+    async with listening(cluster, headers=joe, last=last_id) as stream:
+        await cluster.n1.store.write("replication.cfg", b"")
+        assert (await stream.next())[0] == "reset"

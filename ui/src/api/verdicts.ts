@@ -3,9 +3,9 @@
 import type { Item, Row } from "./answers";
 import { call } from "./client";
 import { pollMs } from "./feed";
-import { outdate, useQuery } from "./query";
+import { liveData, outdate, useQuery } from "./query";
 import { useFeed } from "./stream";
-import { on } from "./topics";
+import { on, type ChangedBy } from "./topics";
 
 const PATH = "/kvorum/cluster/protection";
 const RESULTS = "/kvorum/cluster/backup-results";
@@ -20,11 +20,15 @@ export type Finding = Item<Verdict["backup"]>;
 export type Level = Finding["level"];
 export type JobResult = Row<typeof RESULTS>;
 
+/** Problems can change every second, which is too often for the server to judge many guests anew. */
+export const topicsFor = (guests: number): ChangedBy =>
+  guests > MANY ? [on.members, on.time] : [on.members, on.problems, on.time];
+
 /** Returns the verdicts of all guests that the user may audit, or of one guest. */
 export const useVerdicts = (vmid?: number, intervalMs?: number) =>
   useQuery({
     queryKey: ["verdicts", vmid],
-    changedBy: [on.members, on.problems, on.time],
+    changedBy: topicsFor(liveData.getQueryData<Verdict[]>(["verdicts", vmid])?.length ?? 0),
     queryFn: () => call("GET", PATH, { vmid }),
     refetchInterval: ({ state }) => intervalMs ?? ((state.data?.length ?? 0) > MANY ? MANY_POLL_MS : POLL_MS),
   });
@@ -33,7 +37,7 @@ export const useVerdicts = (vmid?: number, intervalMs?: number) =>
 export const useJobResults = (guests: number) =>
   useQuery({
     queryKey: ["verdicts", "jobs"],
-    changedBy: [on.members, on.problems, on.time],
+    changedBy: topicsFor(guests),
     queryFn: () => call("GET", RESULTS),
     refetchInterval: guests > MANY ? MANY_POLL_MS : POLL_MS,
   });

@@ -122,8 +122,9 @@ class Events:
             self._listeners += 1
             self._viewers.wake()
             try:
-                (await self._started_sources()).request_compare()
-                greeting, cursor = self._greeting(request.headers.get("Last-Event-ID", ""))
+                (sources := await self._started_sources()).request_compare()
+                last_id = request.headers.get("Last-Event-ID", "")
+                greeting, cursor = self._greeting(last_id, sources.rights_changed_at)
                 await response.prepare(request)
                 await self._stream(response, request, identity, still_valid, greeting, cursor)
             finally:
@@ -195,11 +196,12 @@ class Events:
         privileges = (name for name in (right.privilege, right.alternative) if name)
         return any(self._authority.allowed(identity, right.path, name) for name in privileges)
 
-    def _greeting(self, last_id: str) -> tuple[bytes, int]:
+    def _greeting(self, last_id: str, rights_changed_at: int) -> tuple[bytes, int]:
         """Returns the first message for a new client, and the client's initial cursor in the ring buffer."""
         if last_id:
             try:
-                cursor = self._ring.cursor(last_id)
+                if (cursor := self._ring.cursor(last_id)) < rights_changed_at:
+                    raise Lagged("your permissions may have changed since then; read all data again")
                 return b": welcome back\n\n", cursor
             except Lagged as lagged:
                 return _frame(

@@ -18,6 +18,7 @@ import asyncio
 import re
 from collections.abc import Callable, Mapping
 
+from kvorum.access.files import user_cfg
 from kvorum.cluster import planned
 from kvorum.cluster.qdevice import vote
 from kvorum.core import clock
@@ -85,6 +86,8 @@ class Sources:
             pause_s=SAMPLE_S,
         )
         self._tasks: Mapping[str, bytes] = self._task_rows()[0]
+        self.rights_changed_at = 0
+        """The ring's cursor after the last change of any user's permissions."""
 
     def request_compare(self) -> None:
         """Trigger a check for changed resources and tasks, for example because a client has connected."""
@@ -108,6 +111,8 @@ class Sources:
             if change.file is None and not change.directory:
                 data["gone"] = 1
             self._ring.add("store", to_json(data), _right_of_file(change.path))
+            if change.path == user_cfg.FILE:
+                self.rights_changed_at = self._ring.end
             self._on_event()
             self._sampler.wake()
 
