@@ -366,13 +366,15 @@ def _device(
     Its votes come from Corosync if corosync-qdevice has registered, and otherwise from the configuration.
     """
     registered = Flag.QDEVICE_REGISTERED in local.flags
-    if not registered and "quorum.device.model" not in options:
+    has_vote = registered and Flag.QDEVICE_CAST_VOTE in local.flags
+    # A corosync-qdevice that has failed may stay registered after its setup is undone.
+    if not has_vote and "quorum.device.model" not in options:
         return None
     model = str(options.get("quorum.device.model", "net"))
     configured_votes = int(options.get("quorum.device.votes", 1))
     return Device(
         _qdevice_votes(votes, configured_votes) if registered else configured_votes,
-        registered and Flag.QDEVICE_CAST_VOTE in local.flags,
+        has_vote,
         str(options.get(f"quorum.device.{model}.algorithm", "ffsplit")),
         str(options.get(f"quorum.device.{model}.host", "")),
     )

@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +14,7 @@ from kvorum.cluster.quorum import Device, Shape, StoreAccess, Voter
 from kvorum.cluster.status import (
     ClusterView,
     StatusNode,
+    _device,
     explain_view,
     nodes_block,
     quorum_block,
@@ -154,3 +156,12 @@ def test_an_upgraded_node_knows_its_version_before_it_can_record_it(tmp_path: Pa
         (tmp_path / "nodes" / node).mkdir(parents=True)
         (tmp_path / "nodes" / node / "version.json").write_text(render_version_file(Advertised(version, ())))
     assert read_store_status(tmp_path)[3] == []
+
+
+def test_a_qdevice_that_is_neither_configured_nor_voting_is_not_missed() -> None:
+    votes = Mock(info=lambda nodeid: Mock(qdevice_votes=1))
+    left_behind = Mock(flags=Flag.QDEVICE_REGISTERED)
+    voting = Mock(flags=Flag.QDEVICE_REGISTERED | Flag.QDEVICE_CAST_VOTE)
+    assert _device({}, votes, left_behind) is None
+    assert _device({}, votes, voting) == Device(1, True, "ffsplit", "")
+    assert _device({"quorum.device.model": "net"}, votes, left_behind) == Device(1, False, "ffsplit", "")

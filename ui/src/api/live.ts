@@ -106,8 +106,9 @@ export const useResources = () =>
 export const useTasks = () => useEventList<TaskRow>("tasks", () => call("GET", "/cluster/tasks"), applyTasks);
 export const useConfiguredNodes = () =>
   useLive(["votes"], "/cluster/config/nodes", [on.members, on.file("corosync.conf")], { missing: NO_NODES });
+/** Corosync loads a new corosync.conf late and without an event, but the task that has changed it waits. */
 export const useQuorum = () =>
-  useLive(["quorum"], "/kvorum/quorum", [...QUORUM, on.problems], { missing: null });
+  useLive(["quorum"], "/kvorum/quorum", [...QUORUM, on.problems, on.taskEnd], { missing: null });
 
 /** Returns the state of the links and clocks. */
 export const useLinks = () =>
