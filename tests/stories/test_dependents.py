@@ -87,6 +87,14 @@ async def test_only_those_who_manage_an_object_may_ask_about_it(three_nodes: Thr
             await said(three_nodes, type.value, "no such/thing", storage="local")
 
 
+async def test_a_right_on_one_storage_tells_nothing_about_another(three_nodes: ThreeNodes) -> None:
+    await three_nodes.call("POST", "/access/users", {"userid": ANN})
+    await grant(three_nodes, "/storage/shared", "PVEDatastoreUser")
+    assert await said(three_nodes, "volume", "iso/a.iso", ANN, storage="shared") == {}
+    with pytest.raises(PermissionDenied):
+        await said(three_nodes, "volume", "shared", ANN, storage="local")
+
+
 async def test_a_guest_names_all_that_goes_with_it_and_its_jobs_name_it(three_nodes: ThreeNodes) -> None:
     nodes = three_nodes
     await nodes.create(100, scsi0=DISK)

@@ -92,7 +92,7 @@ async def list_dependents(ctx: Context, p: Question) -> list[Consequence]:
     names = {
         "vmid": str(subject.vmid),
         "node": subject.node,
-        "storage": p.id.partition(":")[0],
+        "storage": p.id.partition(":")[0] if ":" in p.id else subject.storage,
         "kind": p.id.partition("/")[0],
         "userid": p.id.rpartition("!")[0] if p.type is SubjectType.TOKEN else p.id,
         "poolid": p.id,
