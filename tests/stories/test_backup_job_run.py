@@ -120,3 +120,15 @@ async def test_a_guest_that_is_protected_later_joins_the_job_with_its_place_off_
     assert (job["vmid"], job["offsite-storage"]) == ("100,101", "shared")
     copies = await nodes.call("GET", "/nodes/n1/storage/shared/content", {"content": "backup"})
     assert [each["vmid"] for each in copies] == [101]
+
+
+async def test_the_proposals_are_what_a_new_job_and_a_new_place_off_site_get(three_nodes: ThreeNodes) -> None:
+    nodes, job = three_nodes, {"all": 1, "schedule": "2099-1-1"}
+    await nodes.call("POST", "/cluster/backup", {"id": "a", "storage": "local", **job})
+    await nodes.call("POST", "/cluster/backup", {"id": "b", "offsite-storage": "shared", **job})
+    await nodes.call("POST", "/cluster/backup", {"id": "c", "storage": "shared", **job})
+    proposals = await nodes.call("GET", "/kvorum/cluster/backup-proposals")
+    assert proposals["lack_offsite"] == ["a", "c"]
+    for row in await nodes.call("GET", "/cluster/backup"):
+        assert row.get("second-node") == proposals["second_nodes"].get(row["storage"])
+    assert proposals["second_nodes"]["local"] == "auto"

@@ -19,6 +19,8 @@ from kvorum.server.connection import Server
 
 Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
+MAX_REQUEST_LINE = 64 << 10
+"""The bytes of a request's first line. The query of a plan for many guests lists thousands of ids."""
 KEEPALIVE_S = 75.0
 """Seconds after which a connection is closed if no complete request header has arrived.
 
@@ -98,7 +100,13 @@ def _bind_port(port: int, address: str) -> socket.socket:
 
 @asynccontextmanager
 async def _serving(handler: Handler, sock: socket.socket, context: SSLContext | None) -> AsyncIterator[None]:
-    server = Server(handler, access_log=None, keepalive_timeout=KEEPALIVE_S, logger=http_log.logger)
+    server = Server(
+        handler,
+        access_log=None,
+        keepalive_timeout=KEEPALIVE_S,
+        logger=http_log.logger,
+        max_line_size=MAX_REQUEST_LINE,
+    )
     # Halve the timeout, because aiohttp waits twice: before and after it ends the handlers' input.
     runner = web.ServerRunner(server, handle_signals=False, shutdown_timeout=CLOSING_S / 2)
     await runner.setup()

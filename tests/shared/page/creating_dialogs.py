@@ -159,7 +159,7 @@ DIALOGS = {
         {"newid": "300"},
     ),
     "VM in the wizard": Dialog(
-        "create/CreateWizard: createGuest",
+        "create/CreateWizard: createFittingVm",
         "guest/100/summary",
         ["Create VM", "Choose every setting"],
         "/nodes/n1/qemu vmid=300",

@@ -4,9 +4,13 @@ from __future__ import annotations
 
 from aiohttp import web
 from fake_digest import digest_of, expect_digest
-from fake_world import WORLD, Json, data
+from fake_world import NODES, WORLD, Json, data
 
+from kvorum.backup.jobs import new_job
+from kvorum.backup.jobs.coverage import lacks_offsite
+from kvorum.core.sections import Section
 from kvorum.storage import prune
+from kvorum.storage.config import StorageConfig
 
 _FLAGS = frozenset({"all", "enabled", "protected", "repeat-missed", "restore-test", "settings"})
 _SELECTIONS = frozenset({"vmid", "all", "exclude", "pool"})
@@ -21,6 +25,24 @@ def _row(id: str, job: Json) -> Json:
 
 async def jobs(request: web.Request) -> web.Response:
     return data([_row(id, job) for id, job in request.app[WORLD].backup_jobs.items()])
+
+
+async def proposals(request: web.Request) -> web.Response:
+    """Returns the real proposals."""
+    world = request.app[WORLD]
+    jobs = (Section("vzdump", id, job) for id, job in world.backup_jobs.items())
+    text = "".join(
+        f"{row['type']}: {row['storage']}\n"
+        + "".join(f"\t{key} {value}\n" for key, value in row.items() if key not in ("type", "storage"))
+        + "\n"
+        for row in world.storage_entries
+    )
+    second_nodes = new_job.second_nodes(
+        StorageConfig.parse(text).entries, NODES if world.clustered else NODES[:1]
+    )
+    return data(
+        {"lack_offsite": [job.id for job in jobs if lacks_offsite(job)], "second_nodes": second_nodes}
+    )
 
 
 async def read(request: web.Request) -> web.Response:
@@ -61,6 +83,7 @@ def add_routes(app: web.Application, api: str) -> None:
     app.router.add_get(path, jobs)
     app.router.add_get(f"{path}/{{id}}", read)
     app.router.add_get(f"{api}/cluster/backup-info/not-backed-up", uncovered)
+    app.router.add_get(f"{api}/kvorum/cluster/backup-proposals", proposals)
     app.router.add_post(path, write)
     app.router.add_post(f"{api}/kvorum/backup-jobs/{{id}}/run", run)
     app.router.add_put(f"{path}/{{id}}", write)

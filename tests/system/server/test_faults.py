@@ -123,6 +123,14 @@ async def test_of_two_credentials_both_daemons_read_the_same(cluster: "Cluster")
 # Malformed requests
 
 
+async def test_a_query_can_list_thousands_of_guests(cluster: "Cluster") -> None:
+    url, query = f"{cluster.n1.url}/api2/json/open", {"vms": ",".join(map(str, range(100_000, 105_000)))}
+    async with cluster.client.get(url, params=query) as answer:
+        assert "vms" in (await answer.json())["errors"], (
+            "the query has reached the method, which has no 'vms'"
+        )
+
+
 @pytest.mark.parametrize(
     "request_bytes",
     [

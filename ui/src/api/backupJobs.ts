@@ -14,6 +14,13 @@ export type BackupJob = Having<Row<"/cluster/backup">, "id" | "enabled">;
 export type Uncovered = Row<"/cluster/backup-info/not-backed-up">;
 
 export const useJobs = () => useLive(["backup jobs"], PATH, [on.file("jobs.cfg"), on.file("job-runs.json")]);
+/** Returns the jobs that lack a place off site, and the second node that a new job gets on each storage. */
+export const useProposals = () =>
+  useLive(["backup jobs", "proposals"], "/kvorum/cluster/backup-proposals", [
+    on.file("jobs.cfg"),
+    on.file("storage.cfg"),
+    on.members,
+  ]).data;
 export const useUncovered = () =>
   useLive(
     ["backup jobs", "uncovered"],

@@ -3,7 +3,7 @@
 import { useState } from "react";
 import { FormGroup } from "@patternfly/react-core";
 import { useBackupDefaults } from "../api/backup";
-import { addJob, changeJob, jobPath, type BackupJob } from "../api/backupJobs";
+import { addJob, changeJob, jobPath, useProposals, type BackupJob } from "../api/backupJobs";
 import { usePools } from "../api/pools";
 import { useDigest } from "../api/digest";
 import { useStorageEntries } from "../api/storages";
@@ -32,7 +32,6 @@ import {
 } from "./jobForm";
 import { OffsitePlace, SecondPlace, SecondRetention, useBackupStorages } from "./JobPlaces";
 import { MoreSettings } from "./MoreSettings";
-import { isOnEachNode } from "./places";
 import { RetentionFields } from "./RetentionFields";
 
 interface Props {
@@ -58,8 +57,8 @@ export function JobDialog({ cluster, job, onClose }: Props) {
   const usual = draft.values.dumpdir ? "" : "1";
   const settings = choseSettings ? (draft.values.settings ?? "") : usual;
   const [choseSecond, setChoseSecond] = useState(job !== undefined);
-  const hasOtherNode = entry !== undefined && isOnEachNode(entry) && !entry.nodes && cluster.nodes.length > 1;
-  const secondNode = usual && hasOtherNode ? "auto" : "";
+  const proposals = useProposals();
+  const secondNode = usual && (proposals?.second_nodes[storage] ?? "");
   const second: JobForm["values"] = choseSecond ? {} : { "second-node": secondNode };
   const form: JobForm = { ...draft, retention, values: { ...draft.values, storage, settings, ...second } };
   const { errors, attempt, ...state } = useAttempt(

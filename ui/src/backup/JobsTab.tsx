@@ -2,7 +2,15 @@
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
-import { changeJob, removeJob, runJob, useJobs, useUncovered, type BackupJob } from "../api/backupJobs";
+import {
+  changeJob,
+  removeJob,
+  runJob,
+  useJobs,
+  useProposals,
+  useUncovered,
+  type BackupJob,
+} from "../api/backupJobs";
 import { useJobResults } from "../api/verdicts";
 import { useRights } from "../api/rights";
 import { useLanguage, useText } from "../i18n/text";
@@ -21,7 +29,6 @@ import { StateText } from "../tree/icons";
 import { labelOf, labelsOf, type Cluster, type Guest } from "../tree/model";
 import { JobDialog } from "./JobDialog";
 import { copyTexts, selectionText } from "./jobForm";
-import { lacksOffsite } from "./offsite";
 import { OffsiteDialog } from "./OffsiteDialog";
 import { faultsOf } from "./results";
 
@@ -42,7 +49,9 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
   const close = () => setDialog(undefined);
   const addsOffsite = useHash() === OFFSITE_HREF;
   const run = (job: BackupJob) => attempt(async () => follow(await runJob(job.id)));
+  const proposals = useProposals();
   if (!jobs.data) return <Loading error={jobs.error} />;
+  const lacking = jobs.data.filter(({ id }) => proposals?.lack_offsite.includes(id));
   return (
     <div className="kv-stack">
       <Panel
@@ -52,7 +61,7 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
             {jobs.data.some((job) => job.settings) && (
               <RemedyButton remedy={{ kind: "keyFile" }} cluster={cluster} />
             )}
-            {jobs.data.some(lacksOffsite) && (
+            {lacking.length > 0 && (
               <Act
                 name={texts.offsite.add}
                 refused={refused}
@@ -149,9 +158,9 @@ export function JobsTab({ cluster }: { cluster: Cluster }) {
         )}
       </Panel>
       <UncoveredGuests />
-      {addsOffsite && (
+      {addsOffsite && proposals && (
         <OffsiteDialog
-          jobs={jobs.data.filter(lacksOffsite).map(selectionOf)}
+          jobs={lacking.map(selectionOf)}
           onClose={() => location.replace(hrefOf({ view: "datacenter", tab: "backups" }))}
         />
       )}

@@ -1,6 +1,5 @@
 /** Converts the form for a place off site into its request. Pure. */
 
-import type { BackupJob } from "../api/backupJobs";
 import type { Parameters } from "../api/client";
 import { printRules, type Rules } from "./jobForm";
 
@@ -32,9 +31,6 @@ export const NEW_PLACE: OffsiteForm = {
   isAppendOnly: false,
   rules: { "keep-daily": "7", "keep-weekly": "4", "keep-monthly": "12" },
 };
-
-/** Returns whether a job could copy to a place off site, and has none. */
-export const lacksOffsite = (job: BackupJob): boolean => !job.dumpdir && !job["offsite-storage"];
 
 /** Returns the server that an address in restic's own form names. */
 export const serverOf = (address: string): Server | undefined =>

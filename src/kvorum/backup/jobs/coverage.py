@@ -90,3 +90,8 @@ def _pool_members(user_cfg: str, pool: str) -> set[int]:
         if len(parts) > 3 and parts[0] == "pool" and parts[1] == pool:
             return _parse_vmids(parts[3])
     return set()
+
+
+def lacks_offsite(job: Section) -> bool:
+    """Returns whether a job could copy to a place off site, and has none."""
+    return not {"dumpdir", "offsite-storage"} & job.options.keys()

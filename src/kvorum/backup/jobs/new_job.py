@@ -30,10 +30,14 @@ def defaults(
     if "dumpdir" not in given and ("storage" in given or "dumpdir" not in of_node):
         chosen["settings"] = "1"
         name = given.get("storage", of_node["storage"])
-        has_other_node = len(nodes) > 1 and any(each.id == name and _on_each_node(each) for each in storages)
-        if has_other_node and "second-storage" not in given:
-            chosen["second-node"] = AUTO
+        if (second := second_nodes(storages, nodes).get(str(name))) and "second-storage" not in given:
+            chosen["second-node"] = second
     return {key: value for key, value in chosen.items() if key not in given}
+
+
+def second_nodes(storages: Collection[StorageEntry], nodes: Collection[str]) -> dict[str, str]:
+    """Maps each first storage with which a new job gets a second node to that setting's value."""
+    return {each.id: AUTO for each in storages if len(nodes) > 1 and _on_each_node(each)}
 
 
 def _on_each_node(entry: StorageEntry) -> bool:

@@ -174,6 +174,29 @@ async def backup_list(ctx: Context, p: NoParameters) -> list[Marked[JobRow]]:
     return [_row(job, defaults, broken, titles) for job in backup_jobs(ctx.store).values()]
 
 
+class JobProposals(TypedDict):
+    """What the server proposes for backup jobs."""
+
+    lack_offsite: list[str]
+    """The jobs that a new place off site is for."""
+    second_nodes: dict[str, str]
+    """The 'second-node' of a new job, by its first storage. Any other storage gets none."""
+
+
+@method("GET", "/kvorum/cluster/backup-proposals", permission=AUDIT, protected=True)
+async def proposals(ctx: Context, p: NoParameters) -> JobProposals:
+    """List the backup jobs that lack a place off site, and the second node that a new job gets."""
+    visible = [
+        each
+        for each in ctx.service(Storages).config().entries
+        if any(ctx.allowed(f"/storage/{each.id}", f"Datastore.{name}") for name in ("Audit", "AllocateSpace"))
+    ]
+    return JobProposals(
+        lack_offsite=[id for id, job in backup_jobs(ctx.store).items() if coverage.lacks_offsite(job)],
+        second_nodes=new_job.second_nodes(visible, ctx.store.membership.nodes),
+    )
+
+
 @method("GET", "/cluster/backup/{id}", permission=AUDIT)
 async def backup_job(ctx: Context, p: JobId) -> Marked[JobRow]:
     """Get the settings of a backup job, and the time of its next run."""

@@ -7,7 +7,7 @@ from urllib.parse import quote
 
 from pydantic import Field
 
-from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.interface import (
@@ -96,7 +96,7 @@ def _jobs(ctx: Context, p: OffsiteParameters) -> list[str]:
     lacking = (
         id
         for id, job in jobs.items()
-        if "dumpdir" not in job.options and job.options.get("offsite-storage", p.storage) == p.storage
+        if coverage.lacks_offsite(job) or job.options.get("offsite-storage") == p.storage
         if p.storage not in (job.options.get("storage"), job.options.get("second-storage"))
     )
     if not (ids := list(p.jobs or lacking)):
