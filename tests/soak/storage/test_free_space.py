@@ -19,6 +19,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.backup.restore import live
 from kvorum.backup.restore.resuming import LiveRestores
 from kvorum.core import reconciler
+from kvorum.core.errors import KvorumError
 from kvorum.operations.disk_move import mirror
 from kvorum.operations.migration import source as migration_source
 from kvorum.operations.migration.history_sender import HistorySender
@@ -104,7 +105,7 @@ async def test_every_copy_is_refused_beforehand_and_counts_only_data(three_nodes
     for is_running in (True, False):
         migration = (f"{vm}/migrate", {**LIVE, "online": int(is_running), "targetstorage": "small"})
         for path, parameters in (*(ways[::3] if is_running else ways), migration):
-            with pytest.raises(TaskFailed, match=refused):
+            with pytest.raises(KvorumError, match=refused):
                 await cluster.run("POST", path, parameters)
             assert not small.images()
         if is_running:
@@ -123,7 +124,7 @@ async def test_a_restore_over_a_vm_may_use_most_of_the_reserve(three_nodes: Thre
     [backup] = await cluster.call("GET", "/nodes/n1/storage/local/content", {"content": "backup"})
     restore = {"archive": backup["volid"], "storage": "small"}
     await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 101, **restore})
-    with pytest.raises(TaskFailed, match="not enough space"):
+    with pytest.raises(KvorumError, match="not enough space"):
         await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 102, **restore})
     await cluster.run("POST", "/nodes/n1/qemu", {"vmid": 101, "force": 1, **restore})
     assert len(small.images()) == 1

@@ -1629,6 +1629,12 @@ export interface Answers {
       }>;
     };
   };
+  "GET /kvorum/cluster/backup-proposals": {
+    data: {
+      lack_offsite: Array<string>;
+      second_nodes: { [key: string]: string };
+    };
+  };
   "GET /kvorum/cluster/backup-results": {
     data: Array<{
       id: string;

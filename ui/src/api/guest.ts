@@ -212,6 +212,10 @@ export async function createGuest(
   return startTask("POST", `${nodePath(node)}/${type}`, settings);
 }
 
+/** Like `createGuest`, for a VM whose memory the user has typed. */
+export const createFittingVm = (node: string, settings: Settings): Promise<string> =>
+  sendIfFitting(settings, (values) => createGuest(node, values));
+
 /** Deletes a guest, and takes it out of its jobs and HA. */
 export async function destroyGuest(guest: GuestPlace): Promise<string> {
   return startTask("DELETE", guestPath(guest), { purge: 1 });

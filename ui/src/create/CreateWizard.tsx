@@ -5,7 +5,7 @@
 
 import { useEffect, useState } from "react";
 import { Alert, Button, Form, Modal, ModalBody, ModalFooter, ModalHeader } from "@patternfly/react-core";
-import { createGuest, nextId } from "../api/guest";
+import { createFittingVm, nextId } from "../api/guest";
 import { useIsos } from "../api/launch";
 import { DeviceFacts } from "../hardware/DeviceFacts";
 import { DEFAULT_DISK, diskValue, isDiskImage } from "../hardware/disk";
@@ -98,7 +98,7 @@ export default function CreateWizard({
   const firstIncomplete = STEPS.find((listedStep) => stepProblem(listedStep, draft, usedIds) !== undefined);
   const create = () =>
     attempt(async () => {
-      follow(await createGuest(draft.node, { ...settings, start: start ? 1 : undefined }));
+      follow(await createFittingVm(draft.node, { ...settings, start: start ? 1 : undefined }));
       onClose();
       goTo({ view: "guest", vmid: Number(draft.vmid) });
     });

@@ -30,6 +30,7 @@ from kvorum.operations.rights import (
     restored_filter,
 )
 from kvorum.operations.snapshots import undo
+from kvorum.operations.volumes.preconditions import unless_slow
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.prune import is_of_container
@@ -78,6 +79,9 @@ class RestoreWork(Restoring):
         check_rights(
             ctx, replace(request, source=source, inherited=prepared.plan.settings, storages=prepared.storages)
         )
+        if config is None:  # over a VM, the task may first make room
+            async with unless_slow():
+                await storages.space.check(prepared.needs([]))
         rate = rate_kib_s(ctx, "restore", options.rate_kib_s, prepared.storages)
         if is_template := prepared.plan.is_of_template and options.gives_template(config):
             settings = {**prepared.plan.settings, "template": "1"}

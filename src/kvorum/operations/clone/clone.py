@@ -40,6 +40,7 @@ from kvorum.operations.clone.plan import CloneOptions
 from kvorum.operations.clone.running import copy_running
 from kvorum.operations.migration.fit import warnings_at_source
 from kvorum.operations.point_in_time import PointsInTime
+from kvorum.operations.volumes.preconditions import check_space
 from kvorum.operations.volumes.tpm_states import raw_copy
 from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.qemu import block_nodes, seeding
@@ -51,7 +52,7 @@ from kvorum.storage.images.protocol import has_file
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.clones import Bases, LinkedClones
 from kvorum.storage.roles.remote import RemoteDisks
-from kvorum.storage.space import Room
+from kvorum.storage.space import Need, Room
 from kvorum.store import Expect, Rename, Write
 from kvorum.store import Operation as StoreOperation
 from kvorum.vm.cloudinit import instance
@@ -281,24 +282,11 @@ class Clones:
     ) -> dict[str, Disk]:
         """Copy the drives to new volumes, if these fit. Returns the clone's drives."""
         type, live = self._registry.type_of(options.vmid), self._live_keys(options, copies)
-        volumes, sizes, needs = self._storages.volumes, {}, []
         for copy in copies:
-            volume, target = copy.disk.volume, copy.target
-            assert volume is not None
             if options.snapshot and not copy.snapshot:
                 log.line(f"Note: no snapshot has the read-only disk {copy.key}, so it is copied as it is now")
-            if copy.key in live and not target.capabilities.owners:
-                raise StorageError(
-                    f"QEMU can't write to storage '{target.id}' while VM {options.vmid} runs; shut "
-                    "the VM down before you clone it to this storage, or choose another storage"
-                )
-            sizes[copy.key] = size = await self._size(options, copy, live.get(copy.key))
-            needs.append(
-                target.need(size, await volumes.data_bytes(volume, size))
-                if copy.key in live
-                else await volumes.need_of_copy(volume, size, target, copy.format, copy.snapshot)
-            )
-        async with self._storages.space.reserve(needs) as room:
+        sizes = await self._sizes(options, copies, live)
+        async with self._storages.space.reserve(await self._needs(copies, sizes, live)) as room:
             new = {}
             for copy in copies:
                 size = sizes[copy.key]
@@ -319,6 +307,38 @@ class Clones:
                 if live:
                     await self._copy_running(options, {live[key]: new[key] for key in live}, room, log)
         return {key: disk for key, (disk, _) in new.items()}
+
+    async def check_space(self, options: CloneOptions, copies: list[_DriveCopy]) -> None:
+        """Raise ``StorageError`` if the storages can't take a full clone. ``copies`` is from ``check``."""
+        live = self._live_keys(options, copies)
+        sizes = await self._sizes(options, copies, live)
+        whole = [copy.target.need(sizes[copy.key], sizes[copy.key]) for copy in copies]
+        await check_space(self._storages, whole, lambda: self._needs(copies, sizes, live))
+
+    async def _sizes(
+        self, options: CloneOptions, copies: list[_DriveCopy], live: Mapping[str, str]
+    ) -> dict[str, int]:
+        for copy in copies:
+            if copy.key in live and not copy.target.capabilities.owners:
+                raise StorageError(
+                    f"QEMU can't write to storage '{copy.target.id}' while VM {options.vmid} runs; shut "
+                    "the VM down before you clone it to this storage, or choose another storage"
+                )
+        return {copy.key: await self._size(options, copy, live.get(copy.key)) for copy in copies}
+
+    async def _needs(
+        self, copies: list[_DriveCopy], sizes: Mapping[str, int], live: Mapping[str, str]
+    ) -> list[Need]:
+        volumes, needs = self._storages.volumes, []
+        for copy in copies:
+            volume, target, size = copy.disk.volume, copy.target, sizes[copy.key]
+            assert volume is not None
+            needs.append(
+                target.need(size, await volumes.data_bytes(volume, size))
+                if copy.key in live
+                else await volumes.need_of_copy(volume, size, target, copy.format, copy.snapshot)
+            )
+        return needs
 
     def _live_keys(self, options: CloneOptions, copies: list[_DriveCopy]) -> dict[str, str]:
         """Maps each drive that only the running VM's QEMU can copy to its key in that QEMU.

@@ -18,7 +18,7 @@ from kvorum.operations.clone.plan import CloneOptions
 from kvorum.operations.rate import rate_kib_s
 from kvorum.operations.rights import Request, allowed_tags, check_rights, check_target
 from kvorum.operations.snapshots.disks import Conversion, Disks
-from kvorum.operations.volumes.preconditions import check_volumes
+from kvorum.operations.volumes.preconditions import check_volumes, unless_slow
 from kvorum.storage import Storages
 
 Feature = TypedDict(
@@ -49,6 +49,9 @@ async def clone(ctx: Context, options: CloneOptions, bwlimit: int | None) -> Wor
     options = replace(options, tags=allowed_tags(ctx, original.get("tags", "")))
     volumes = [copy.disk.volume for copy in copies if copy.disk.volume is not None]
     await check_volumes(ctx.service(Storages), volumes)
+    if not options.linked(config):
+        async with unless_slow():
+            await clones.check_space(options, copies)
 
     async def run(log: TaskLog) -> None:
         await clones.make(options, who=who, log=log)

@@ -12,6 +12,7 @@ survives an interruption.
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Container
 from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -129,6 +130,21 @@ class Templates:
                 )
         return found
 
+    async def check_storages(self, config: GuestConfig, disk: str = "") -> None:
+        """Raise ``KvorumError`` if a disk can't become a base, or a copy does not fit. Changes nothing."""
+        copies = self.copies(config, disk)
+        await self._manager.stale_locks.check_none_left(config)
+        await self._check_bases(config.applied(), disk, copied=copies)
+        for options in copies.values():
+            await self._mover().check_space(config, options)
+
+    async def _check_bases(self, config: GuestConfig, disk: str, copied: Container[str] = ()) -> None:
+        for key, drive in plan.drives(config, "").items():
+            volume = drive.volume
+            if volume is not None and disk in ("", key) and key not in copied and not names.is_base(volume):
+                Bases.of(self._storages.of(volume)).name_as_base(volume)
+                await self._storages.volumes.check_rename(volume, is_given_away=True)
+
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
         """Convert a guest to a template. If ``disk`` is given, only that disk becomes a base image.
 
@@ -144,10 +160,7 @@ class Templates:
                 self._registry, self._storages, self.check(vmid, disk), log.line
             )
             await self._manager.stale_locks.check_none_left(config)
-            for key, drive in plan.drives(config, "").items():
-                if drive.volume is not None and disk in ("", key) and not names.is_base(drive.volume):
-                    Bases.of(self._storages.of(drive.volume)).name_as_base(drive.volume)
-                    await self._storages.volumes.check_rename(drive.volume, is_given_away=True)
+            await self._check_bases(config, disk)
             locked = config.edit({"template": "1", "lock": plan.LOCK})
             await self._record_disk(vmid, disk)
             try:

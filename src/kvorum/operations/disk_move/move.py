@@ -44,6 +44,7 @@ from kvorum.operations.disk_move.options import (
     snapshots_with,
     volume_of,
 )
+from kvorum.operations.volumes.preconditions import check_space
 from kvorum.operations.volumes.settling import run_to_completion
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.operations.volumes.unlisted_snapshots import unlisted_snapshots
@@ -54,7 +55,7 @@ from kvorum.storage import StorageError, Storages
 from kvorum.storage.images.operations import convert, make_durable
 from kvorum.storage.names import is_lun
 from kvorum.storage.roles.allocation import Allocation
-from kvorum.storage.space import Room
+from kvorum.storage.space import Need, Room
 from kvorum.vm.machine.firmware import guest_visible_bytes
 from kvorum.vm.machine.starter import QemuStarter
 
@@ -118,6 +119,26 @@ class Mover:
             return False
         return volume.storage == options.storage and format_after(self._storages, config, options) == format
 
+    async def check_space(self, config: GuestConfig, options: DiskMoveOptions) -> None:
+        """Raise ``NoSpace`` if the new volume does not fit. ``config`` is the result of ``check``."""
+        if not self.is_in_place(config, options):
+            size = await self._size(config, options)
+            whole = self._storages.get(options.storage).need(size, size)
+            await check_space(self._storages, [whole], partial(self._needs, config, options, size))
+
+    async def _size(self, config: GuestConfig, options: DiskMoveOptions) -> int:
+        key, old = options.key, volume_of(config, options.key)
+        guest = None if key.startswith("unused") else self._manager.qemu(options.vmid)
+        size = await (block_nodes.size(guest.monitor, key) if guest else self._storages.of(old).size(old))
+        return guest_visible_bytes(key, size)
+
+    async def _needs(self, config: GuestConfig, options: DiskMoveOptions, size: int) -> list[Need]:
+        old, target = volume_of(config, options.key), self._storages.get(options.storage)
+        format = format_after(self._storages, config, options)
+        need = await self._storages.volumes.need_of_copy(old, size, target, format)
+        removes = options.delete and owned(options.vmid, disk_of(config, options.key)) is not None
+        return [replace(need, replaces=removes and old.storage == target.id)]
+
     async def move(self, options: DiskMoveOptions, log: TaskLog) -> None:
         """Copy one disk to a new volume, and put that volume into the guest's configuration.
 
@@ -131,18 +152,16 @@ class Mover:
             if self.is_in_place(config, options):
                 log.line(result(f"{key} is already on '{old.storage}' in this format, and stays '{old}'"))
                 return
-            source, target = self._storages.of(old), self._storages.get(options.storage)
+            target = self._storages.get(options.storage)
             to_remove = [old] if options.delete and owned(vmid, disk_of(config, key)) is not None else []
             if to_remove and await self._has_others_snapshots(config, old, log):
                 to_remove, options = [], replace(options, delete=False)
             guest = None if key.startswith("unused") else self._manager.qemu(vmid)
-            size = await (block_nodes.size(guest.monitor, key) if guest else source.size(old))
-            size, format = guest_visible_bytes(key, size), format_after(self._storages, config, options)
-            need = await self._storages.volumes.need_of_copy(old, size, target, format)
-            need = replace(need, replaces=bool(to_remove) and old.storage == target.id)
+            size, format = await self._size(config, options), format_after(self._storages, config, options)
+            needs = await self._needs(config, options, size)
             permit = rules.named(map(Thing.of_volume, to_remove))
             async with (
-                self._storages.space.reserve([need]) as room,
+                self._storages.space.reserve(needs) as room,
                 self._unfinished.operation(
                     vmid, "move disk", volumes=to_remove, permit=permit, log=log
                 ) as operation,

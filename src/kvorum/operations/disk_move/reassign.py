@@ -143,8 +143,7 @@ class Reassigner:
             self._manager.gate.hold(Operation(Kind.REASSIGN_DISK, second, Origin.USER)),
         ):
             volume = self.check(move)
-            await self._check_renamed(move, volume)
-            await self._storages.volumes.check_rename(volume, is_given_away=True)
+            await self.check_name(move, volume)
             new = await self._free_name(self._storages.of(volume), volume, move.target_vmid)
             async with self._unfinished.operation(
                 move.target_vmid, "reassign disk", reassigned=[(volume, new)], log=log
@@ -153,14 +152,15 @@ class Reassigner:
         source, target = map(self._manager.label, (move.vmid, move.target_vmid))
         log.line(result(f"{move.key} of {source} is now {move.target_key} of {target}: '{new}'"))
 
-    async def _check_renamed(self, move: Reassignment, volume: VolumeId) -> None:
-        """Raise ``GuestError`` if the volume is still waiting to be renamed after an earlier reassignment."""
+    async def check_name(self, move: Reassignment, volume: VolumeId) -> None:
+        """Raise ``KvorumError`` if the volume must keep its name, or still waits for an earlier rename."""
         for _, note in await self._unfinished.interrupted():
             if not isinstance(note, str) and any(new == str(volume) for _, new in note.reassigned):
                 raise GuestError(
                     f"{move.key} was reassigned earlier, and its volume has not been renamed yet to "
                     f"'{volume}'; the node retries that every minute, so try again later"
                 )
+        await self._storages.volumes.check_rename(volume, is_given_away=True)
 
     async def _write(self, move: Reassignment, new: VolumeId) -> None:
         registry = self._manager.registry

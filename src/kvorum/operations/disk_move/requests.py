@@ -10,11 +10,12 @@ from kvorum.lifecycle.manager import GuestManager
 from kvorum.operations.disk_move.options import DiskMoveOptions
 from kvorum.operations.disk_move.reassign import Reassigner, Reassignment
 from kvorum.operations.rights import Request, check_rights
+from kvorum.operations.volumes.preconditions import unless_slow
 from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.storage import Storages
 
 
-def move(ctx: Context, options: DiskMoveOptions, task: str) -> Work:
+async def move(ctx: Context, options: DiskMoveOptions, task: str) -> Work:
     """Returns the task, of the type ``task``, that moves a disk. Raises ``KvorumError``."""
     from kvorum.operations.disk_move.move import Mover  # lazy: pveproxy does not need it
 
@@ -25,6 +26,8 @@ def move(ctx: Context, options: DiskMoveOptions, task: str) -> Work:
     if (disk := config.disks.get(key)) and not mover.is_in_place(config, options):
         drives = {key: str(Disk(f"{options.storage}:0", disk.options))}
         manager.gate.ask_participants(Operation(Kind.MOVE_DISK, vmid, Origin.USER, drives=drives))
+    async with unless_slow():
+        await mover.check_space(config, options)
 
     async def run(log: TaskLog) -> None:
         await mover.move(options, log)
@@ -32,7 +35,7 @@ def move(ctx: Context, options: DiskMoveOptions, task: str) -> Work:
     return Work(task, str(vmid), run)
 
 
-def reassign(ctx: Context, request: Reassignment, task: str) -> Work:
+async def reassign(ctx: Context, request: Reassignment, task: str) -> Work:
     """Returns the task that gives a disk to another guest of the same type. Raises ``KvorumError``."""
     manager, target = ctx.service(GuestManager), request.target_vmid
     check_rights(ctx, Request(Kind.REASSIGN_DISK, target))
@@ -42,6 +45,8 @@ def reassign(ctx: Context, request: Reassignment, task: str) -> Work:
     if is_disk_key(request.target_key):
         drives = {request.target_key: manager.registry.config(request.vmid).settings[request.key]}
         manager.gate.ask_participants(Operation(Kind.REASSIGN_DISK, target, Origin.USER, drives=drives))
+    async with unless_slow():
+        await reassigner.check_name(request, volume)
 
     async def run(log: TaskLog) -> None:
         await reassigner.reassign(request, log)

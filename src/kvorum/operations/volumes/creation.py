@@ -120,6 +120,33 @@ def with_storage_defaults(key: str, disk: Disk, kind: StorageKind) -> Disk:
     return replace(disk, options={**kind.entry.new_disk_options, **disk.options})
 
 
+async def import_needs(storages: Storages, settings: Mapping[str, str]) -> list[Need]:
+    """Returns the space that the drives with ``import-from`` take."""
+    disks = {key: Disk.parse(settings[key]) for key in sorted(settings) if is_disk_key(key)}
+    return [
+        await _need(storages, name, storages.get(disk.volume.storage), _format(key, disk))
+        for key, disk in disks.items()
+        if (name := disk.options.get("import-from")) and disk.volume is not None and not disk.is_cdrom
+    ]
+
+
+async def _need(storages: Storages, name: str, kind: StorageKind, format: str | None) -> Need:
+    from kvorum.storage.imports.vmware.sources import open_disk
+
+    new_format = Allocation.of(kind).check_new(format)
+    if (raw := _raw_disk(storages, name)) is not None:
+        size = await storages.of(raw).size(raw)
+        return await storages.volumes.need_of_copy(raw, size, kind, new_format)
+    if (source := await open_disk(name, storages.get)) is not None:
+        disk = await source.disk()
+        return kind.need(disk.size, disk.known_data_bytes)
+    async with source_of(storages, name) as image:
+        info = await check_importable(image, raw=format == "raw")
+    # A compressed image holds more than its file's size, which only the copy finds out.
+    data = image.size if isinstance(image, Part) else info.actual_size
+    return kind.need(info.virtual_size, min(data, info.virtual_size))
+
+
 class VolumeCreator:
     """Creates a guest's volumes. ``rates_kib_s`` maps drive keys to speed limits for importing images."""
 
@@ -141,12 +168,7 @@ class VolumeCreator:
         """Create every new or imported disk. Returns the settings with the volumes' names and sizes."""
         result = dict(changes)
         disks = {key: Disk.parse(changes[key]) for key in sorted(changes) if is_disk_key(key)}
-        needs = [
-            await self._need(name, self._storages.get(disk.volume.storage), _format(key, disk))
-            for key, disk in disks.items()
-            if (name := disk.options.get("import-from")) and disk.volume is not None and not disk.is_cdrom
-        ]
-        async with self._storages.space.reserve(needs) as room:
+        async with self._storages.space.reserve(await import_needs(self._storages, changes)) as room:
             for key, disk in disks.items():
                 result[key] = str(await self._create_volume(key, disk, room))
         return result
@@ -196,24 +218,8 @@ class VolumeCreator:
         progress: Progress = lambda fraction: None,
     ) -> VolumeId:
         """Copy the image with this path or volume id to a new volume. Raises ``StorageError``."""
-        async with self._storages.space.reserve([await self._need(name, kind, format)]) as room:
+        async with self._storages.space.reserve([await _need(self._storages, name, kind, format)]) as room:
             return await room.guard(self._import(name, kind, format, rate_bytes_s, progress))
-
-    async def _need(self, name: str, kind: StorageKind, format: str | None) -> Need:
-        from kvorum.storage.imports.vmware.sources import open_disk
-
-        new_format = Allocation.of(kind).check_new(format)
-        if (raw := _raw_disk(self._storages, name)) is not None:
-            size = await self._storages.of(raw).size(raw)
-            return await self._storages.volumes.need_of_copy(raw, size, kind, new_format)
-        if (source := await open_disk(name, self._storages.get)) is not None:
-            disk = await source.disk()
-            return kind.need(disk.size, disk.known_data_bytes)
-        async with source_of(self._storages, name) as image:
-            info = await check_importable(image, raw=format == "raw")
-        # A compressed image holds more than its file's size, which only the copy finds out.
-        data = image.size if isinstance(image, Part) else info.actual_size
-        return kind.need(info.virtual_size, min(data, info.virtual_size))
 
     async def _import(
         self,

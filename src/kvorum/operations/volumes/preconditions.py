@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Iterable, Mapping
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable, Mapping
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError
@@ -16,8 +16,10 @@ from kvorum.guests.config import Disk
 from kvorum.guests.config.drives import is_disk_key
 from kvorum.operations.volumes.creation import check_image
 from kvorum.storage import Storages
+from kvorum.storage.errors import NoSpace
 from kvorum.storage.names import is_partial_import
 from kvorum.storage.roles.allocation import Allocation
+from kvorum.storage.space import Need
 from kvorum.vm.cloudinit.drive import new_drive_storage
 
 STORAGE_DEADLINE_S = 10.0
@@ -28,12 +30,33 @@ later.
 """
 
 
-async def check_volumes(storages: Storages, volumes: Iterable[VolumeId]) -> None:
-    """Check whether these volumes exist."""
+@contextlib.asynccontextmanager
+async def unless_slow() -> AsyncIterator[None]:
+    """End a check without an error after ``STORAGE_DEADLINE_S``. The task must repeat that check."""
     with contextlib.suppress(TimeoutError):
         async with asyncio.timeout(STORAGE_DEADLINE_S):
-            for volume in volumes:
-                await storages.of(volume).size(volume)
+            yield
+
+
+async def check_volumes(storages: Storages, volumes: Iterable[VolumeId]) -> None:
+    """Check whether these volumes exist."""
+    async with unless_slow():
+        for volume in volumes:
+            await storages.of(volume).size(volume)
+
+
+async def check_space(
+    storages: Storages, whole: Collection[Need], measured: Callable[[], Awaitable[Collection[Need]]]
+) -> None:
+    """Check whether copies of disks fit.
+
+    ``whole`` has the needs of disks that are full of data. Only if those don't fit, ``measured`` is asked for
+    the true needs, because that reads each disk's map of holes.
+    """
+    try:
+        await storages.space.check(whole)
+    except NoSpace:
+        await storages.space.check(await measured())
 
 
 async def check_drives(storages: Storages, settings: Mapping[str, str]) -> None:

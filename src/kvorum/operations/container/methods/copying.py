@@ -139,7 +139,7 @@ async def move_volume(ctx: Context, p: MoveParameters) -> Work:
         storages = [*([disk.volume.storage] if disk.volume else []), p.storage]
         rate = rate_kib_s(ctx, "move", _whole(p.bwlimit), storages)
         options = DiskMoveOptions(p.vmid, p.volume, p.storage, p.format, p.delete, p.digest or "", rate, who)
-        return moves.move(ctx, options, "move_volume")
+        return await moves.move(ctx, options, "move_volume")
     key, target = p.target_volume or p.volume, registry.container_config(p.target_vmid)
     if p.volume == ROOT:
         raise ParameterError({"volume": f"CT {p.vmid} needs its root volume; clone the container instead"})
@@ -150,4 +150,4 @@ async def move_volume(ctx: Context, p: MoveParameters) -> Work:
     except ValueError as error:
         raise ParameterError({"target-volume": f"{error}; or choose unused0, and attach it later"}) from None
     move = Reassignment(p.vmid, p.volume, p.target_vmid, key, p.digest or "", p.target_digest or "", who)
-    return moves.reassign(ctx, move, "move_volume")
+    return await moves.reassign(ctx, move, "move_volume")

@@ -29,7 +29,7 @@ from kvorum.operations.clone.template import Templates
 from kvorum.operations.cluster_options import mac_prefix
 from kvorum.operations.parameters import VmPath
 from kvorum.operations.rights import MAY_CLONE
-from kvorum.operations.volumes.preconditions import check_volumes
+from kvorum.operations.volumes.preconditions import check_volumes, unless_slow
 from kvorum.qemu.process import is_older_than
 from kvorum.storage import Storages
 
@@ -143,6 +143,8 @@ async def template(ctx: Context, p: TemplateParameters) -> Work:
     for copy in templates.copies(config, p.disk or "").values():
         ctx.require(f"/storage/{copy.storage}", "Datastore.AllocateSpace")
     await check_volumes(ctx.service(Storages), own_volumes(config))
+    async with unless_slow():
+        await templates.check_storages(config, p.disk or "")
 
     async def run(log: TaskLog) -> None:
         await templates.make(p.vmid, p.disk or "", who=who, log=log)

@@ -55,8 +55,13 @@ from kvorum.operations.vm.methods.settings import (
     ConfigParameters,
     CreateParameters,
 )
-from kvorum.operations.volumes.creation import VolumeCreator, new_identity, with_generated_values
-from kvorum.operations.volumes.preconditions import check_drives
+from kvorum.operations.volumes.creation import (
+    VolumeCreator,
+    import_needs,
+    new_identity,
+    with_generated_values,
+)
+from kvorum.operations.volumes.preconditions import check_drives, unless_slow
 from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished
 from kvorum.placement import offers
 from kvorum.qemu.arguments import Link
@@ -132,6 +137,11 @@ async def create(ctx: Context, p: CreateParameters) -> Work:
     await check_drives(storages, settings)
     await check_luns(storages, p.vmid, parse_drives(settings))
     check_kept_disks(ctx.store, VmConfig.parse(p.vmid, ""), settings)
+    # A script may set the minimum first, and the memory afterwards.
+    given_minimum = {} if p.must_fit or "balloon" not in settings else {"balloon": settings["balloon"]}
+    _check_memory(ctx, VmConfig.parse(p.vmid, "").edit(given_minimum), settings, must_fit=p.must_fit)
+    async with unless_slow():
+        await storages.space.check(await import_needs(storages, settings))
 
     async def run(log: TaskLog) -> None:
         if rights := rights_on(read_users(ctx.store), f"/vms/{p.vmid}"):

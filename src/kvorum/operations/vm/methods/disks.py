@@ -154,10 +154,10 @@ async def move(ctx: Context, p: MoveParameters) -> Work:
             )
     if (p.storage is None) == (p.target_vmid is None):
         raise ParameterError({"storage": "set either a storage, or --target-vmid to reassign the disk"})
-    return _reassign(ctx, p) if p.target_vmid is not None else _move(ctx, p)
+    return await (_reassign(ctx, p) if p.target_vmid is not None else _move(ctx, p))
 
 
-def _move(ctx: Context, p: MoveParameters) -> Work:
+async def _move(ctx: Context, p: MoveParameters) -> Work:
     assert p.storage is not None
     options = DiskMoveOptions(
         vmid=p.vmid,
@@ -169,7 +169,7 @@ def _move(ctx: Context, p: MoveParameters) -> Work:
         rate_kib_s=rate_kib_s(ctx, "move", p.bwlimit, _storages(ctx, p)),
         who=ctx.identity.name,
     )
-    return requests.move(ctx, options, "qmmove")
+    return await requests.move(ctx, options, "qmmove")
 
 
 def _storages(ctx: Context, p: MoveParameters) -> list[str]:
@@ -180,7 +180,7 @@ def _storages(ctx: Context, p: MoveParameters) -> list[str]:
     return [*source, *([p.storage] if p.storage else [])]
 
 
-def _reassign(ctx: Context, p: MoveParameters) -> Work:
+async def _reassign(ctx: Context, p: MoveParameters) -> Work:
     assert p.target_vmid is not None
     if p.delete or p.format or p.bwlimit:
         raise ParameterError(
@@ -197,7 +197,7 @@ def _reassign(ctx: Context, p: MoveParameters) -> Work:
         target_digest=p.target_digest or "",
         who=ctx.identity.name,
     )
-    return requests.reassign(ctx, request, "qmmove")
+    return await requests.reassign(ctx, request, "qmmove")
 
 
 @method("PUT", f"{_BASE}/unlink", permission=Privilege("/vms/{vmid}", "VM.Config.Disk"), where=Where.NODE,

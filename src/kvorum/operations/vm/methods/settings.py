@@ -27,6 +27,7 @@ class CreateBase(WithSettings):
     node: NodeName = Field(description="The node that the VM is created on.")
     vmid: Vmid = Field(description="The id that the VM gets.")
     start: Boolean = Field(False, description="Start the VM as soon as it is created or restored.")
+    must_fit: MustFit = False
     storage: StorageName | None = Field(
         None, description="The storage for restored disks. Only with 'archive'."
     )
