@@ -207,6 +207,8 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
         ("POST", "/kvorum/cluster/join/information"),
         ("POST", "/kvorum/cluster/join/withdraw"),
         ("GET", "/kvorum/cluster/backups"),  # checks the right on each guest
+        ("GET", "/kvorum/cluster/backup-plan"),  # checks the right on each guest and storage
+        ("GET", "/kvorum/cluster/deleted-guests"),  # lists only the backups that the caller may see
         ("GET", "/kvorum/cluster/changes"),  # checks the right on each guest, and on /
         ("GET", "/kvorum/cluster/guests"),  # checks the right on each guest
         ("GET", "/kvorum/cluster/locate"),  # checks the right on the guest
