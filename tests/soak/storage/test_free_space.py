@@ -144,7 +144,7 @@ async def test_a_backup_in_pieces_counts_with_those_that_have_data(
         await cluster.run("POST", "/nodes/n1/vzdump", {"vmid": 100, "storage": kind})
         [backup] = await cluster.call("GET", f"/nodes/n1/storage/{kind}/content")
         restore = {"vmid": 101, "archive": backup["volid"], "storage": "small"}
-        with pytest.raises(TaskFailed, match=r"but 8.0 MiB are needed"):
+        with pytest.raises(KvorumError, match=r"but 8.0 MiB are needed"):
             await cluster.run("POST", "/nodes/n1/qemu", {**restore, "live-restore": 1})
         small.room = 20 * MIB
         await cluster.run("POST", "/nodes/n1/qemu", restore)
@@ -167,7 +167,7 @@ async def test_a_failover_is_not_refused_for_space(three_nodes: ThreeNodes) -> N
 
 async def test_a_thick_target_needs_the_whole_size(three_nodes: ThreeNodes) -> None:
     await small_storage(three_nodes, room_mib=100, preallocation="falloc")
-    with pytest.raises(TaskFailed, match=r"but 128.0 MiB are needed"):
+    with pytest.raises(KvorumError, match=r"but 128.0 MiB are needed"):
         await three_nodes.run("POST", "/nodes/n1/qemu/100/move_disk", {"disk": "scsi0", "storage": "small"})
 
 
@@ -177,7 +177,7 @@ async def test_a_volume_group_may_be_used_up(three_nodes: ThreeNodes) -> None:
     await cluster.add_lvm()
     await cluster.create(100, scsi0=f"local:{8 / 1024}")
     await cluster.run("POST", "/nodes/n1/qemu/100/clone", {"newid": 101, "storage": "san"})
-    with pytest.raises(TaskFailed, match=r"has 0.0 MiB free, but 8.0 MiB are needed; free some"):
+    with pytest.raises(KvorumError, match=r"has 0.0 MiB free, but 8.0 MiB are needed; free some"):
         await cluster.run("POST", "/nodes/n1/qemu/100/clone", {"newid": 102, "storage": "san"})
 
 
@@ -187,7 +187,7 @@ async def test_a_share_that_shows_no_holes_counts_with_its_blocks(three_nodes: T
 
     await small_storage(three_nodes, room_mib=10)
     three_nodes.patch.setattr("kvorum.storage.images.operations.hole_bytes", no_holes)
-    with pytest.raises(TaskFailed, match=r"but 8.\d MiB are needed"):
+    with pytest.raises(KvorumError, match=r"but 8.\d MiB are needed"):
         await three_nodes.run("POST", "/nodes/n1/qemu/100/move_disk", {"disk": "scsi0", "storage": "small"})
 
 
