@@ -60,3 +60,12 @@ async def test_a_new_vm_with_impossible_memory_begins_no_task(three_nodes: Three
             await nodes.call("POST", CREATE, {"vmid": 100, **values})
         assert refusal.value.causes[name]["code"] in ("memory-exceeds-node", "minimum-above-memory")
     await nodes.run("POST", CREATE, {"vmid": 100, "memory": 409600})  # it may be meant for a larger node
+
+
+@pytest.mark.xfail(strict=True, reason="only the task asks the target node for its space")
+async def test_a_migration_that_does_not_fit_begins_no_task(three_nodes: ThreeNodes) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=DISK)
+    nodes.patch.setattr(StorageStatus, "of", lambda folder: FULL)
+    with pytest.raises(KvorumError, match="not enough space"):
+        await nodes.call("POST", f"{VM}/migrate", {"target": "n2"})
