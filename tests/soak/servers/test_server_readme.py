@@ -96,8 +96,9 @@ def assert_protected(server: Server, guest: Guest) -> None:
     assert disk.startswith("local-lvm:") and "discard=on" in disk
     assert server.run("lvs", "--noheadings", "-o", "discards", "local-lvm/local-lvm").strip() == "passdown"
     assert "fresh" in {snapshot["name"] for snapshot in server.get(f"{path}/snapshot")}
-    assert [str(job["vmid"]) for job in server.get("/cluster/backup")] == [str(guest.vmid)]
-    assert f"vzdump-qemu-{guest.vmid}-" in server.run("pvesm", "list", "local", "--content", "backup")
+    (job,) = server.get("/cluster/backup")
+    backups = server.get(f"/nodes/{server.name}/storage/{job['storage']}/content")
+    assert str(job["vmid"]) == str(guest.vmid) and guest.vmid in {row.get("vmid") for row in backups}
 
 
 def join_from_a_file(first: Server, second: Server, setup: str) -> None:
