@@ -198,6 +198,25 @@ def test_a_guest_gets_the_place_off_site_of_the_other_guests_whether_it_joins_th
         assert "offsite-storage" not in backup.steps[0].settings and not backup.warnings
 
 
+def test_a_container_avoids_a_file_server_from_which_its_backups_cannot_get_off_site() -> None:
+    cluster = with_offsite("storage nas;schedule 02:00")
+    storages = [replace(LOCAL, repository="/var/lib/vz/dump/restic"), NAS, AWAY]
+    container = guest("rootfs: local:100/vm-100-disk-0.raw,size=8G", storages=storages)
+
+    def places(one: GuestFacts, facts: ClusterFacts = cluster, **choices: Any) -> tuple[str, str | None]:
+        steps = planned(one, facts, **{"is_incremental": True, **choices}).backup.steps
+        settings = next(step.settings for step in steps if step.kind == "schedule")
+        return settings["storage"], settings.get("offsite-storage")
+
+    assert places(container) == ("local-restic", "away")
+    assert places(guest(storages=storages)) == ("nas", "away")
+    # The file server stays first where leaving it would gain nothing.
+    assert places(container, CLUSTER) == ("nas", None)
+    assert places(container, replace(cluster, without_restic=frozenset({"n1"}))) == ("nas", None)
+    for choices in ({"has_offsite": False}, {"is_incremental": False}, {"storage": "nas"}):
+        assert places(container, **choices) == ("nas", None)
+
+
 def test_a_guest_that_cannot_get_the_place_off_site_is_told_so() -> None:
     cluster, storages = with_offsite("storage nas;schedule 02:00"), [NAS, AWAY]
     barred = replace(cluster, may=lambda path, privilege: path != "/storage/away")

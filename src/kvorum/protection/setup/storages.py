@@ -22,9 +22,12 @@ def backup_storage(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -
     if guest.backup_job:
         return next((each for each in storages if each.id == guest.backup_job.options.get("storage")), None)
     storage = next((each for each in storages if choices.storage in ("", each.id)), None)
-    if storage is None or not choices.is_incremental:
-        return storage
-    incremental = incremental_in(guest, cluster, storage)
+    return storage and _written(guest, cluster, choices, storage)
+
+
+def _written(guest: GuestFacts, cluster: ClusterFacts, choices: Choices, storage: Storage) -> Storage:
+    """Returns the storage to which a new job writes if ``storage`` is chosen."""
+    incremental = incremental_in(guest, cluster, storage) if choices.is_incremental else None
     return incremental if isinstance(incremental, Storage) else storage
 
 
@@ -34,10 +37,12 @@ def ranked(guest: GuestFacts, cluster: ClusterFacts, choices: Choices) -> list[S
     def rank(storage: Storage) -> tuple[bool | str, ...]:
         is_forbidden = not cluster.may(f"/storage/{storage.id}", "Datastore.AllocateSpace")
         stays_full = choices.is_incremental and isinstance(incremental_in(guest, cluster, storage), Caution)
+        offsite = offsite_for(guest, cluster, _written(guest, cluster, choices, storage))
         return (
             is_forbidden,
             not storage.answers,
             storage.is_offsite,
+            choices.has_offsite and isinstance(offsite, Caution),
             not storage.is_shared,
             stays_full,
             has_disks(guest, storage),
