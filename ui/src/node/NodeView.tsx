@@ -14,7 +14,7 @@ import { useLanguage, useText } from "../i18n/text";
 import { decimal, duration } from "../i18n/units";
 import { ProblemsOf } from "../problems/ProblemsPanel";
 import { laterView } from "../shell/later";
-import { Act, ByteUsage, CpuUsage, Facts, Panel } from "../shell/parts";
+import { Act, ByteUsage, CpuUsage, Facts, Panel, type Fact } from "../shell/parts";
 import { PlaceTabs } from "../shell/PlaceTabs";
 import type { Tab } from "../shell/route";
 import { TasksPanel } from "../tasks/TasksPanel";
@@ -134,23 +134,28 @@ function StatusFacts({ node, status }: { node: Node; status: NodeStatus | undefi
     resource?.mem === undefined ? status?.memory : { used: resource.mem, total: resource.maxmem };
   const uptime = resource?.uptime ?? status?.uptime;
   const kernel = status?.["current-kernel"];
+  const figures: Fact[] = [
+    [
+      t.fact.cpu,
+      <CpuUsage share={resource?.cpu ?? status?.cpu} cpus={resource?.maxcpu ?? status?.cpuinfo.cpus} />,
+    ],
+    [t.fact.memory, <ByteUsage name={t.fact.memory} used={memory?.used} total={memory?.total} />],
+    [
+      t.fact.disk,
+      status?.rootfs && (
+        <ByteUsage name={t.fact.disk} used={status.rootfs.used} total={status.rootfs.total} />
+      ),
+    ],
+    [t.fact.load, status?.loadavg.map((load) => decimal(Number(load), 2, language)).join(" · ")],
+    [t.fact.uptime, uptime === undefined ? undefined : duration(uptime)],
+  ];
+  // Only a lost node's view says that its figures are old. A node that is off as planned has none.
+  const isOff = node.state === "offline" && !isLost(node);
   return (
     <Facts
       isWide
       facts={[
-        [
-          t.fact.cpu,
-          <CpuUsage share={resource?.cpu ?? status?.cpu} cpus={resource?.maxcpu ?? status?.cpuinfo.cpus} />,
-        ],
-        [t.fact.memory, <ByteUsage name={t.fact.memory} used={memory?.used} total={memory?.total} />],
-        [
-          t.fact.disk,
-          status?.rootfs && (
-            <ByteUsage name={t.fact.disk} used={status.rootfs.used} total={status.rootfs.total} />
-          ),
-        ],
-        [t.fact.load, status?.loadavg.map((load) => decimal(Number(load), 2, language)).join(" · ")],
-        [t.fact.uptime, uptime === undefined ? undefined : duration(uptime)],
+        ...(isOff ? [] : figures),
         [t.column.address, node.address],
         [t.fact.processor, status?.cpuinfo.model],
         [t.fact.kernel, [kernel?.sysname, kernel?.release].filter(Boolean).join(" ")],
