@@ -412,3 +412,19 @@ def test_a_disk_keeps_its_options_when_it_is_attached_again_and_cannot_outgrow_i
     finish(root, "OK")
     after = cluster.nodes.config(102).disks["scsi4"]
     assert after.file == before.file and {**after.options, "size": ""} == {**before.options, "size": ""}
+
+
+def test_a_move_does_not_offer_to_delete_a_volume_that_snapshots_need(
+    root: Page, cluster: ServedCluster
+) -> None:
+    nodes, dialog = cluster.nodes, root.get_by_role("dialog")
+    cluster.run(nodes.create(110, "n1", scsi0="local:0.01,format=qcow2"))
+    cluster.run(nodes.run("POST", f"{nodes.vm(110)}/snapshot", {"snapname": "first"}))
+    visit(root, "110/hardware")
+    choose(root, "Disk scsi0", "Move to another storage")
+    dialog.get_by_label("Delete the old volume").check()
+    dialog.get_by_label("Storage").select_option("shared")
+    expect(dialog).to_contain_text("The old volume is kept, because snapshots need it.")
+    expect(dialog.get_by_label("Delete the old volume")).to_have_count(0)
+    finish(root, "Move")
+    expect(root.get_by_role("row", name="unused0")).to_contain_text("local:110/")

@@ -2,6 +2,7 @@
 
 import { useState } from "react";
 import { Alert } from "@patternfly/react-core";
+import { useDependents, type Subject } from "../api/dependents";
 import { moveDisk } from "../api/guest";
 import { useResources } from "../api/live";
 import { useText } from "../i18n/text";
@@ -39,12 +40,18 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
   const [deleteSource, setDeleteSource] = useState(false);
   const mustStop = mustStopToMove(guest);
   const { errors, attempt, ...state } = useAttempt("storage", "format");
+  const subject: Subject | undefined =
+    storage === ""
+      ? undefined
+      : { type: "disk", id: `${guest.vmid}/${disk}`, storage, format: format || undefined };
+  const consequences = useDependents(subject, !state.working).data ?? [];
+  const mustKeep = consequences.some(({ code }) => code === "snapshot-stays");
   const submit = () =>
     attempt(async () => {
       const parameters = {
         storage,
         format: format === "" ? undefined : format,
-        delete: deleteSource ? 1 : undefined,
+        delete: deleteSource && !mustKeep ? 1 : undefined,
       };
       follow(await moveDisk(guest, disk, parameters));
       onClose();
@@ -54,11 +61,7 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
       title={t.parts.moveOf(disk)}
       attempt={state}
       submit={t.parts.moveWord}
-      affects={
-        storage === ""
-          ? undefined
-          : { type: "disk", id: `${guest.vmid}/${disk}`, storage, format: format || undefined }
-      }
+      affects={subject}
       ready={storage !== "" && !mustStop}
       onSubmit={() => void submit()}
       onClose={onClose}
@@ -83,13 +86,17 @@ function MoveToStorage({ guest, disk, onClose }: DiskProps) {
         onChange={setFormat}
         error={errors.format}
       />
-      <CheckField
-        id="delete"
-        label={t.parts.goes}
-        description={t.parts.goesText}
-        checked={deleteSource}
-        onChange={setDeleteSource}
-      />
+      {mustKeep ? (
+        <p>{t.parts.staysText}</p>
+      ) : (
+        <CheckField
+          id="delete"
+          label={t.parts.goes}
+          description={t.parts.goesText}
+          checked={deleteSource}
+          onChange={setDeleteSource}
+        />
+      )}
     </Dialog>
   );
 }

@@ -50,6 +50,7 @@ export const deParts: Shape<typeof enParts> = {
     automaticFormat: "automatisch",
     goes: "Altes Volume löschen",
     goesText: "Sonst bleibt es als unbenutzte Festplatte erhalten.",
+    staysText: "Das alte Volume bleibt erhalten, weil Snapshots es brauchen.",
     give: "Anderer VM zuordnen…",
     giveOf: (disk) => `${disk} einer anderen VM zuordnen`,
     giveWord: "Zuordnen",

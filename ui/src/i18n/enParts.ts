@@ -45,6 +45,7 @@ export const enParts = {
     automaticFormat: "automatic",
     goes: "Delete the old volume",
     goesText: "Otherwise it is kept as an unused disk.",
+    staysText: "The old volume is kept, because snapshots need it.",
     give: "Reassign to another VM…",
     giveOf: (disk: string) => `Reassign ${disk} to another VM`,
     giveWord: "Reassign",
