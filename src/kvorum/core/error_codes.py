@@ -104,6 +104,7 @@ class ErrorCode(Enum):
     INVALID_VARIABLE = "A container's variable is not NAME=VALUE on one line.", "name"
     INVALID_SSH_KEY = ("A line is not a public SSH key.",)
     INVALID_SCHEDULE = ("The text is not a schedule.",)
+    NAME_RESERVED = "Names with this beginning are kept for other objects.", "prefix"
     NAME_TAKEN = "An object of this kind already has the name.", "name"
     EDITED = ("The settings have changed since the caller read their digest. Nothing was saved.",)
     INTERNAL_ERROR = "The daemon has met an unexpected error, and has logged it.", "incident"
@@ -122,6 +123,7 @@ class ErrorCode(Enum):
     OUTCOME_UNKNOWN = ("A change was sent, and it is unknown whether it took effect.",)
     NODE_UNREACHABLE = "Another node can't be reached, or does not answer in time.", "node"
     NODE_OFFLINE = "The target node is offline.", "node"
+    NO_WAKE_ADDRESS = "No MAC address is set to which the node's wake-on-LAN packet could go.", "node"
     DAEMON_DOWN = ("pvedaemon does not answer on the node.",)
     PACKAGE_MISSING = "The node lacks a Debian package.", "package"
     FILE_READER_MISSING = "The node needs libguestfs to read a VM's files.", "node"
@@ -132,6 +134,7 @@ class ErrorCode(Enum):
     TARGET_UNREACHABLE = ("The target's server can't be reached, or does not answer in time.",)
     TARGET_REFUSES_LOGIN = ("The target's server refuses the password or the token.",)
     TARGET_REFUSES_MESSAGE = ("The target's server refuses the notification or its recipients.",)
+    TARGET_IN_USE = "The target can't be removed while a matcher sends to it.", "target", "matcher"
     NO_SENDMAIL = ("The node has no mail server, which a target of the type sendmail needs.",)
 
     # Joining a cluster
@@ -227,6 +230,11 @@ class ErrorCode(Enum):
     NOT_OFF_SITE = "The storage lies on the cluster's own nodes, so it is no place off site.", "storage"
     BACKUP_DAMAGED = ("The backup's archive is damaged.",)
 
+    # Private networks
+    PORT_FORWARDED = "Another forward has the port.", "port", "vmid"
+    PORT_OF_NODES = "The cluster or a node's own program needs the port.", "port"
+    ADDRESS_IN_USE = "A machine answers at the floating address.", "address"
+
     # The firewall
     FIREWALL_CUTS_ACCESS = (
         "The change would lock the caller out, and was not made.",
@@ -238,6 +246,8 @@ class ErrorCode(Enum):
     FIREWALL_ON_TRIAL = "Another change waits for its confirmation.", "user"
     FIREWALL_TRIAL_OVER = ("No change waits for a confirmation. It may have been undone.",)
     FIREWALL_NAME_IN_USE = "A rule or an IP set needs the alias, IP set or group as it is.", "name", "file"
+    FIREWALL_NAME_MISSING = "No alias or IP set has the name.", "name"
+    FIREWALL_NOT_EMPTY = "The IP set or the group can't be removed while it has entries.", "name"
     FIREWALL_TOO_MANY_RULES = "The guest would have more rules than it may.", "count", "limit"
     FORWARD_BLOCKED = (
         "Warning: the firewall blocks a port forward. 'why' is such as 'host-rule' or 'guest-policy'.",

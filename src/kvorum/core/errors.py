@@ -27,7 +27,7 @@ from collections.abc import Collection, Mapping
 from enum import StrEnum
 from typing import ClassVar, Self
 
-from kvorum.core.error_codes import Cause, ErrorCode, value_cause
+from kvorum.core.error_codes import Cause, ErrorCode, cause_of, value_cause
 
 _MISSING_PRIVILEGE = re.compile(r"Permission check failed \((/[^\s,]*), ([\w.|]+)(\)| or )")
 
@@ -81,7 +81,8 @@ class ParameterError(KvorumError):
     """One or more parameters are wrong. ``errors`` maps each parameter's name to its error message.
 
     ``causes`` has the codes of those messages that have one. ``because`` gives all parameters the same code.
-    A message that quotes the ``InvalidValue`` which is being handled has that error's code.
+    A ``CodedText`` keeps its code. A message that quotes the ``InvalidValue`` which is being handled has that
+    error's code.
     """
 
     code = 400
@@ -95,10 +96,9 @@ class ParameterError(KvorumError):
         causes: Mapping[str, Cause | None] | None = None,
     ) -> None:
         super().__init__(message)
-        self.errors: dict[str, str] = dict(errors)
-        found = {name: value_cause(sys.exception(), text) for name, text in errors.items()} | {
-            **(causes or {})
-        }
+        self.errors: dict[str, str] = {name: str(text) for name, text in errors.items()}
+        found = {name: cause_of(text) or value_cause(sys.exception(), text) for name, text in errors.items()}
+        found |= causes or {}
         self.causes = {name: cause for name, cause in found.items() if cause and name in errors}
         self._cause = ErrorCode.INVALID_PARAMETERS.cause() if errors else None
 

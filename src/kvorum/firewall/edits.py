@@ -228,7 +228,8 @@ def with_placeholder(document: Document, name: str) -> str:
 def remove_section(document: Document, part: Part, name: str, *, force: bool = False) -> str:
     """Removes an IP set or a group. Only ``force`` removes one that has entries."""
     if (entries := document.section(part, name)) and not force:
-        raise KvorumError(f"{NOUNS[part]} '{name}' is not empty; remove its entries first")
+        message = f"{NOUNS[part]} '{name}' is not empty; remove its entries first"
+        raise KvorumError(message).because(ErrorCode.FIREWALL_NOT_EMPTY, name=name)
     return replaced(document, (*document.headers(part, name), *entries))
 
 

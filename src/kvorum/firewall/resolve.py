@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
+from kvorum.core.error_codes import ErrorCode, InvalidValue
 from kvorum.core.sections import Problem
 from kvorum.firewall.model import (
     ICMP,
@@ -104,7 +105,7 @@ class Names:
         """Returns an alias' addresses. Raises ``ValueError``."""
         file = self._guest if self.alias_scope(name) is Scope.GUEST else self._cluster
         if name.scope is Scope.SDN or (alias := file.aliases.get(name.name)) is None:
-            raise ValueError(f"there is no alias '{name}'")
+            raise _missing("alias", name)
         if alias.span is None:
             raise ValueError(f"the alias '{name}' can't be read")
         return alias.span, *alias.further
@@ -162,7 +163,7 @@ class Names:
 
     def _vnet_set(self, name: Name) -> tuple[Span, ...]:
         if (found := self._sets(name.name)) is None:
-            raise ValueError(f"there is no IP set '{name}'")
+            raise _missing("IP set", name)
         if isinstance(found, str):
             raise ValueError(f"the IP set '{name}' can't be read: {found}")
         return found
@@ -171,7 +172,7 @@ class Names:
         exact = Name(name.name, self.set_scope(name))
         file = self._guest if exact.scope is Scope.GUEST else self._cluster
         if (ipset := file.ipsets.get(name.name)) is None:
-            raise ValueError(f"there is no IP set '{name}'")
+            raise _missing("IP set", name)
         if accepts in ipset.gaps:  # a lost exclusion would accept more, and a lost member block less
             raise ValueError(f"the IP set '{name}' has a line that can't be read")
         return exact
@@ -198,3 +199,8 @@ def ip_versions(rule: Rule) -> set[int]:
             versions &= {span.version for span in addresses.spans}
     protocols = {service.protocol for service in rule.services}
     return versions & ({4} if protocols == {ICMP} else {6} if protocols == {ICMPV6} else {4, 6})
+
+
+def _missing(noun: str, name: Name) -> InvalidValue:
+    error = InvalidValue(f"there is no {noun} '{name}'")
+    return error.because(ErrorCode.FIREWALL_NAME_MISSING, name=str(name))

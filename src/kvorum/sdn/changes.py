@@ -15,6 +15,7 @@ from ipaddress import IPv4Address
 import msgspec
 
 from kvorum.access import objects
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.reconciler import until
 from kvorum.firewall import needs
@@ -204,7 +205,7 @@ async def _check_addresses(ctx: Context, after: Networks) -> None:
         if any(host.is_answered for host in (await survey(ctx, vnet.address)).values()):
             raise KvorumError(
                 f"a machine has the address {vnet.address}; give network '{vnet.name}' a free one"
-            )
+            ).because(ErrorCode.ADDRESS_IN_USE, address=str(vnet.address))
 
 
 def _check_users(ctx: Context, before: Networks, after: Networks) -> None:

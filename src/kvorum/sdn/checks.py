@@ -9,6 +9,7 @@ import ipaddress
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from ipaddress import IPv4Network
 
+from kvorum.core.error_codes import CodedText, ErrorCode
 from kvorum.core.findings import Finding, Reason
 from kvorum.network.vnets.forwards import Forward
 from kvorum.network.vnets.model import VXLAN_MTU, VXLAN_OVERHEAD, Networks, Vnet, is_host, overlaps
@@ -175,7 +176,9 @@ def taken_port(forward: Forward, node: str, listeners: Iterable[tuple[str, int]]
     """Says that a node's own program has a forward's port, or returns ""."""
     if not (ports := forward.among(listeners)):
         return ""
-    return str(PORT_TAKEN.found(node=node, protocol=forward.protocol.upper(), port=ports[0]))
+    protocol = forward.protocol.upper()
+    finding = PORT_TAKEN.found(node=node, protocol=protocol, port=ports[0])
+    return CodedText(str(finding), ErrorCode.PORT_OF_NODES.cause(port=f"{protocol} {ports[0]}"))
 
 
 def tunnel_end(vnet: Vnet, host: Host) -> Address | None:

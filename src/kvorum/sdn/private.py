@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Mapping
 from ipaddress import IPv4Network
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.network.vnets import config, model, values
 from kvorum.network.vnets.config import Entries, Kind, Options
@@ -31,11 +32,13 @@ def create(
     changes.check_lock(edit, None)
     running, pending = changes.in_force(edit), config.read(edit.text)
     if name.startswith("vmbr"):
-        raise ParameterError({"name": f"names like '{name}' are for the nodes' own bridges; choose another"})
+        refusal = f"names like '{name}' are for the nodes' own bridges; choose another"
+        raise ParameterError({"name": refusal}).because(ErrorCode.NAME_RESERVED, prefix="vmbr")
     for kind in (Kind.VNET, Kind.ZONE):
         if name.lower() in (id.lower() for id in (*running[kind], *pending[kind])):
             noun = "network" if kind is Kind.VNET else "zone"
-            raise ParameterError({"name": f"a {noun} named '{name}' exists already; choose another name"})
+            refusal = f"a {noun} named '{name}' exists already; choose another name"
+            raise ParameterError({"name": refusal}).because(ErrorCode.NAME_TAKEN, name=name)
     networks = [model.build(each) for each in (running, pending)]
     if (addresses := addresses or checks.free_range(networks, hosts.values())) is None:
         raise ParameterError({"range": "the nodes use all the usual ranges; name one, such as 10.7.0.0/24"})

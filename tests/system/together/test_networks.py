@@ -132,6 +132,30 @@ async def test_a_card_that_is_written_by_hand_gets_an_address(three_nodes: Three
     assert "guest 200 has no address in a private network" in (await problems(cluster))["forward-unusable"]
 
 
+async def test_the_usual_mistakes_in_networks_and_rules_have_codes(three_nodes: ThreeNodes) -> None:
+    cluster, firewall = three_nodes, "/cluster/firewall"
+    await cluster.call("POST", NETWORKS, {"name": "lab"})
+    await cluster.create(100, net0=CARD)
+    await cluster.call("POST", FORWARDS, {"port": 8080, "vmid": 100})
+    rule = {"type": "in", "action": "ACCEPT"}
+    for path, values, field, code in (
+        (NETWORKS, {"name": "lab"}, "name", "name-taken"),
+        (NETWORKS, {"name": "vmbr7"}, "name", "name-reserved"),
+        (FORWARDS, {"port": 8080, "vmid": 100}, "port", "port-forwarded"),
+        (FORWARDS, {"port": 8006, "vmid": 100}, "port", "port-of-nodes"),
+        (f"{firewall}/rules", rule | {"source": "office"}, "source", "firewall-name-missing"),
+        (f"{firewall}/rules", rule | {"dest": "+office"}, "dest", "firewall-name-missing"),
+    ):
+        with pytest.raises(ParameterError) as error:
+            await cluster.call("POST", path, values)
+        assert error.value.causes[field]["code"] == code
+    await cluster.call("POST", f"{firewall}/groups", {"group": "web"})
+    await cluster.call("POST", f"{firewall}/groups/web", rule)
+    with pytest.raises(KvorumError) as refused:
+        await cluster.call("DELETE", f"{firewall}/groups/web")
+    assert refused.value.cause == {"code": "firewall-not-empty", "values": {"name": "web"}}
+
+
 async def test_ranges_and_high_ports_are_forwarded(three_nodes: ThreeNodes) -> None:
     cluster, calls = three_nodes, {"port": "10000-10100", "protocol": "udp", "vmid": 100}
     said: list[str] = []

@@ -140,8 +140,9 @@ async def test_wake_on_lan_reports_missing_settings(monkeypatch: pytest.MonkeyPa
     ctx, sent = context(), []
     with pytest.raises(ParameterError, match="it is already on"):
         await status.wakeonlan(ctx, NodePath(node="n1"))
-    with pytest.raises(KvorumError, match="pvesh set /nodes/n2/config --wakeonlan MAC"):
+    with pytest.raises(KvorumError, match="pvesh set /nodes/n2/config --wakeonlan MAC") as refused:
         await status.wakeonlan(ctx, NodePath(node="n2"))
+    assert refused.value.cause == {"code": "no-wake-address", "values": {"node": "n2"}}
 
     async def send(request: WakeRequest, own_address: str) -> None:
         sent.append(request.mac)

@@ -125,8 +125,9 @@ async def test_a_target_in_use_stays() -> None:
     api = Api()
     await api("POST", "endpoints/gotify", "phone", server="https://gotify.example.com", token="T")
     await api("POST", "matchers", "all", target="phone")
-    with pytest.raises(KvorumError, match="matcher 'all' uses target 'phone'"):
+    with pytest.raises(KvorumError, match="matcher 'all' uses target 'phone'") as refused:
         await api("DELETE", "endpoints/gotify/{name}", "phone")
+    assert refused.value.cause == {"code": "target-in-use", "values": {"target": "phone", "matcher": "all"}}
     targets = {row["name"]: row["type"] for row in await api("GET", "targets")}
     assert targets == {"mail-to-root": "sendmail", "phone": "gotify"}
 

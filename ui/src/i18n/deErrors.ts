@@ -23,6 +23,7 @@ export const deErrors: ErrorText = {
       "Der Server des Ziels lehnt die Anmeldung ab. Prüfen Sie das Passwort oder das Token.",
     "target-refuses-message":
       "Der Server des Ziels lehnt die Nachricht ab. Prüfen Sie die Einstellungen des Ziels.",
+    "target-in-use": "Die Regel {matcher} sendet an {target}. Nehmen Sie das Ziel zuerst aus dieser Regel.",
     "no-sendmail":
       "Der Knoten hat keinen Mailserver. Fügen Sie ein anderes Ziel hinzu, etwa E-Mail oder ntfy.",
     "out-of-range": "Geben Sie eine Zahl von {minimum} bis {maximum} ein.",
@@ -43,6 +44,7 @@ export const deErrors: ErrorText = {
       "{guest} hat das andere Image, aber sein Programm ist abgestürzt. In seiner Übersicht können Sie zurückwechseln.",
     "invalid-schedule":
       "Dieser Zeitplan ist ungültig. Schreiben Sie zum Beispiel */15, 02:00 oder sat 02:00.",
+    "name-reserved": "Namen, die mit {prefix} beginnen, sind reserviert. Wählen Sie einen anderen.",
     "name-taken": "Den Namen {name} gibt es schon. Wählen Sie einen anderen.",
     edited:
       "Jemand anderes hat diese Einstellungen inzwischen geändert, daher wurde nichts gespeichert. Prüfen Sie sie, und speichern Sie dann erneut.",
@@ -63,6 +65,8 @@ export const deErrors: ErrorText = {
       "Es ist nicht bekannt, ob die Änderung wirksam wurde. Prüfen Sie das, bevor Sie es erneut versuchen.",
     "node-unreachable": "Knoten {node} antwortet nicht.",
     "node-offline": "Knoten {node} ist offline. Starten Sie ihn, oder wählen Sie einen anderen.",
+    "no-wake-address":
+      "Für {node} ist keine Netzwerkkarte zum Aufwecken eingetragen. Schalten Sie den Knoten von Hand ein.",
     "daemon-down":
       "Der Dienst pvedaemon des Knotens antwortet nicht. Falls er gerade neu startet, versuchen Sie es gleich noch einmal.",
     "package-missing": "Auf dem Knoten fehlt das Debian-Paket {package}. Installieren Sie es dort.",
@@ -247,6 +251,13 @@ export const deErrors: ErrorText = {
       "Eine Firewall-Änderung von {user} wartet auf ihre Bestätigung. Versuchen Sie es in einer Minute erneut.",
     "firewall-trial-over":
       "Keine Änderung wartet auf eine Bestätigung. Vielleicht wurde sie schon zurückgenommen.",
+    "port-forwarded":
+      "{port} wird schon an Gast {vmid} weitergeleitet. Entfernen Sie diese Weiterleitung, oder wählen Sie einen anderen Port.",
+    "port-of-nodes": "Die Knoten brauchen {port} selbst. Wählen Sie einen anderen Port.",
+    "address-in-use": "Ein anderer Rechner hat die Adresse {address}. Wählen Sie eine freie.",
+    "firewall-name-missing":
+      "Es gibt keinen Alias und kein IP-Set {name}. Geben Sie eine Adresse ein, oder legen Sie den Namen zuerst an.",
+    "firewall-not-empty": "{name} hat noch Einträge. Entfernen Sie diese zuerst.",
     "firewall-name-in-use": "{name} wird in {file} verwendet. Ändern Sie das zuerst.",
     "firewall-stays-off":
       "Die Firewall bleibt aus, weil der Fehler in Zeile {line} von {file} Sie aussperren könnte.",

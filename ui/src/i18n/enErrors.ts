@@ -18,6 +18,7 @@ export const enErrors = {
     "target-unreachable": "The target's server can't be reached. Check its address, and the node's network.",
     "target-refuses-login": "The target's server refuses the login. Check the password or the token.",
     "target-refuses-message": "The target's server refuses the message. Check the target's settings.",
+    "target-in-use": "The rule {matcher} sends to {target}. Take the target out of that rule first.",
     "no-sendmail": "The node has no mail server. Add another target, such as e-mail or ntfy.",
     "out-of-range": "Enter a number from {minimum} to {maximum}.",
     "not-above": "Enter more than {limit}.",
@@ -34,6 +35,7 @@ export const enErrors = {
     "image-failed":
       "{guest} has the other image, but its program has failed. Its summary offers the way back.",
     "invalid-schedule": "This schedule is not valid. Write for example */15, 02:00 or sat 02:00.",
+    "name-reserved": "Names that begin with {prefix} are reserved. Choose another one.",
     "name-taken": "The name {name} already exists. Choose another one.",
     edited:
       "Somebody else has changed these settings meanwhile, so nothing was saved. Check them, then save again.",
@@ -50,6 +52,7 @@ export const enErrors = {
     "outcome-unknown": "It is not known whether the change took effect. Check that before you try again.",
     "node-unreachable": "Node {node} does not answer.",
     "node-offline": "Node {node} is offline. Start it, or choose another node.",
+    "no-wake-address": "No network card is set that could wake {node}. Switch it on by hand.",
     "daemon-down":
       "The node's service pvedaemon does not answer. If it is restarting, try again in a moment.",
     "package-missing": "The node lacks the Debian package {package}. Install it there.",
@@ -205,6 +208,11 @@ export const enErrors = {
     "firewall-on-trial":
       "A change of the firewall by {user} waits for its confirmation. Try again in a minute.",
     "firewall-trial-over": "No change waits for a confirmation. It may have been undone.",
+    "port-forwarded": "{port} is forwarded to guest {vmid}. Remove that forward, or choose another port.",
+    "port-of-nodes": "The nodes need {port} themselves. Choose another port.",
+    "address-in-use": "Another machine has the address {address}. Choose a free one.",
+    "firewall-name-missing": "There is no alias or IP set {name}. Enter an address, or add it first.",
+    "firewall-not-empty": "{name} still has entries. Remove them first.",
     "firewall-name-in-use": "{name} is used in {file}. Change that first.",
     "firewall-stays-off":
       "The firewall stays off, because the error in line {line} of {file} could lock you out.",

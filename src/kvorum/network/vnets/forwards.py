@@ -8,6 +8,7 @@ from dataclasses import dataclass
 
 from kvorum.core import transfer_ports
 from kvorum.core.entry_checks import Key, Named
+from kvorum.core.error_codes import CodedText, ErrorCode
 from kvorum.core.ids import vmid
 from kvorum.core.sections import Section, SectionFile
 from kvorum.network.vnets import config, values
@@ -68,7 +69,10 @@ class Forward:
         protocol, ports = self.protocol, self.ports
         for other in (each for each in others if each.meets(protocol, ports)):
             subject = f"{other.label} {'is' if other.count == 1 else 'are'}"
-            return f"{subject} forwarded to guest {other.vmid}; remove that forward, or choose another port"
+            return CodedText(
+                f"{subject} forwarded to guest {other.vmid}; remove that forward, or choose another port",
+                ErrorCode.PORT_FORWARDED.cause(port=short_label(protocol, other.ports), vmid=other.vmid),
+            )
         return ""
 
     def among(self, listeners: Iterable[tuple[str, int]]) -> list[int]:
@@ -89,7 +93,7 @@ class Forward:
     def trouble(self, networks: Networks, *, has_target: bool) -> str:
         """Says why the forward leads nowhere, or returns ""."""
         if (refusal := self.refusal(networks)) or has_target:
-            return refusal
+            return str(refusal)
         where = self.network or "a private network"
         return f"guest {self.vmid} has no address in {where}; give it a card there, or remove the forward"
 
@@ -98,7 +102,10 @@ class Forward:
         ports = {VXLAN_PORT, *(each.port for each in networks.vnets.values() if self.protocol == "udp")}
         for protocol, first, last, user in (*_RESERVED, *(("udp", port, port, "VXLAN") for port in ports)):
             if self.meets(protocol, own := range(first, last + 1)):
-                return f"the nodes use {label(protocol, own)} for {user}; choose another port"
+                return CodedText(
+                    f"the nodes use {label(protocol, own)} for {user}; choose another port",
+                    ErrorCode.PORT_OF_NODES.cause(port=short_label(protocol, own)),
+                )
         return ""
 
 
@@ -106,6 +113,11 @@ def label(protocol: str, ports: range) -> str:
     """See ``Forward.label``."""
     which = f"port {ports[0]}" if len(ports) == 1 else f"ports {ports[0]} to {ports[-1]}"
     return f"{protocol.upper()} {which}"
+
+
+def short_label(protocol: str, ports: range) -> str:
+    """Returns a label that fits any language, such as ``TCP 8080``."""
+    return f"{protocol.upper()} {values.span(ports)}"
 
 
 def new(protocol: str, ports: range, guest: int, to_port: int | None, network: str = "") -> Forward:

@@ -8,6 +8,7 @@ from typing import Annotated, Literal
 import psutil
 from pydantic import Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.options_file import OptionsFile
 from kvorum.interface import Command, Context, Fields, LoggedIn, TextList, Where, method
@@ -243,7 +244,7 @@ async def wakeonlan(ctx: Context, p: NodePath) -> str:
         raise KvorumError(
             f"node '{p.node}' has no MAC address for wake on LAN; while it is on, set the address with "
             f"'pvesh set /nodes/{p.node}/config --wakeonlan MAC'"
-        )
+        ).because(ErrorCode.NO_WAKE_ADDRESS, node=p.node)
     request = node_config.wake_request(text)
     await wake.send(request, ctx.store.membership.address_of(ctx.store.node))
     return request.mac

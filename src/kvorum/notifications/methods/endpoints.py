@@ -8,6 +8,7 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, Field
 
+from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.stored_secrets import MASK, require_again
 from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
@@ -314,7 +315,8 @@ def _without_target(config: Configuration, name: str, type: str) -> Configuratio
         target = config.targets[name]
     matchers = [other for other, matcher in config.matchers.items() if name in matcher.all("target")]
     if matchers and target.origin == "user-created":
-        raise KvorumError(f"matcher '{matchers[0]}' uses target '{name}'; remove the target there first")
+        message = f"matcher '{matchers[0]}' uses target '{name}'; remove the target there first"
+        raise KvorumError(message).because(ErrorCode.TARGET_IN_USE, target=name, matcher=matchers[0])
     return config.without(target)
 
 
