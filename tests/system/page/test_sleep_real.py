@@ -73,6 +73,7 @@ def test_a_node_sleeps_by_one_dialog_and_nothing_is_red(root: Page, cluster: Ser
     cluster.run(home.obey("n2"))
     expect(root.get_by_role("toolbar").get_by_role("button", name="Wake")).to_be_visible(timeout=LONG_MS)
     expect(root.get_by_role("region", name="Status")).not_to_contain_text(re.compile("Uptime|Load|CPU"))
+    expect(root.locator('[data-state="unknown"]')).to_have_count(0)  # the storages' amber marks
     go_to(root, "#/datacenter")
     root.reload()
     expect(root.get_by_role("main")).to_contain_text("n2 sleeps until", timeout=LONG_MS)

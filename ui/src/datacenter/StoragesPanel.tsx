@@ -7,7 +7,7 @@ import { ByteUsage, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { roomy, Table } from "../shell/Table";
 import { StateText, StorageIcon } from "../tree/icons";
-import { hasPeers, storageKey, type Cluster, type Storage } from "../tree/model";
+import { hasPeers, storageKey, storageState, type Cluster, type Storage } from "../tree/model";
 import { distinctStorages } from "./totals";
 
 const MAX_LISTED = 6;
@@ -48,7 +48,7 @@ export function StoragesPanel({ cluster }: { cluster: Cluster }) {
                 {available ? (
                   <ByteUsage name={t.fact.room} used={resource.disk} total={resource.maxdisk} />
                 ) : (
-                  <StateText state="unknown" text={t.state.unknown} />
+                  <StateText state={storageState(storage)} text={t.state[storageState(storage)]} />
                 )}
               </td>
               <td className="kv-roomy">

@@ -21,7 +21,14 @@ import { TasksPanel } from "../tasks/TasksPanel";
 import { NodeIcon, NodeStateText, StateText } from "../tree/icons";
 import { useBeginNodeAction, useNodeChoices } from "./NodeActions";
 import { StoragesTable } from "./StoragesTable";
-import { isInMaintenance, isLost, shownNodeState, type Cluster, type Node } from "../tree/model";
+import {
+  isInMaintenance,
+  isLost,
+  isOffAsPlanned,
+  shownNodeState,
+  type Cluster,
+  type Node,
+} from "../tree/model";
 
 const DisksTab = laterView(async () => (await import("../disks/DisksTab")).DisksTab);
 const NetworkTab = laterView(async () => (await import("../network/NetworkTab")).default);
@@ -150,12 +157,12 @@ function StatusFacts({ node, status }: { node: Node; status: NodeStatus | undefi
     [t.fact.uptime, uptime === undefined ? undefined : duration(uptime)],
   ];
   // Only a lost node's view says that its figures are old. A node that is off as planned has none.
-  const isOff = node.state === "offline" && !isLost(node);
+  const shown = isOffAsPlanned(node) ? [] : figures;
   return (
     <Facts
       isWide
       facts={[
-        ...(isOff ? [] : figures),
+        ...shown,
         [t.column.address, node.address],
         [t.fact.processor, status?.cpuinfo.model],
         [t.fact.kernel, [kernel?.sysname, kernel?.release].filter(Boolean).join(" ")],

@@ -10,7 +10,7 @@ import { laterView } from "../shell/later";
 import { ByteUsage, Facts, Panel } from "../shell/parts";
 import { hrefOf } from "../shell/route";
 import { StateText, StorageIcon } from "../tree/icons";
-import type { Cluster, Storage } from "../tree/model";
+import { storageState, type Cluster, type Storage } from "../tree/model";
 import { contentLabels } from "./StoragesTable";
 
 const CephHealth = laterView(async () => (await import("../storage/CephHealth")).default);
@@ -26,7 +26,7 @@ export function StorageView({ storage, cluster }: { storage: Storage; cluster: C
   const showsCeph =
     ["rbd", "cephfs"].includes(resource.plugintype ?? "") &&
     ["Sys.Audit", "Datastore.Audit"].some((right) => hasRight("/", right));
-  const state = available ? "available" : "unknown";
+  const state = storageState(storage);
   const nodesWithStorage = nodes.filter((member) => member.storages.some((other) => other.name === name));
   return (
     <>

@@ -1,6 +1,6 @@
 /** The storages of one node, with their content types and free space. */
 
-import type { Storage } from "../tree/model";
+import { storageState, type Storage } from "../tree/model";
 import type { Dictionary } from "../i18n/en";
 import { useText } from "../i18n/text";
 import { ByteUsage } from "../shell/parts";
@@ -31,8 +31,8 @@ export function StoragesTable({ storages }: { storages: Storage[] }) {
 
 function StorageRow({ storage }: { storage: Storage }) {
   const t = useText();
-  const { name, node, available, resource } = storage;
-  const state = available ? "available" : "unknown";
+  const { name, node, resource } = storage;
+  const state = storageState(storage);
   return (
     <tr>
       <th scope="row">

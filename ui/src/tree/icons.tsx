@@ -18,6 +18,7 @@ import {
   isVm,
   shownNodeState,
   shownState,
+  storageState,
   type Guest,
   type Node,
   type Storage,
@@ -56,9 +57,10 @@ export function GuestIcon({ guest }: { guest: Guest }) {
 
 export function StorageIcon({ storage }: { storage: Storage }) {
   const t = useText();
-  const text = storage.available ? t.state.available : t.state.unknown;
+  const state = storageState(storage);
+  const text = t.state[state];
   return (
-    <span className="kv-icon" data-state={storage.available ? "available" : "unknown"} title={text}>
+    <span className="kv-icon" data-state={state} title={text}>
       <DatabaseIcon />
       {!storage.available && <span className="kv-dot" />}
       <span className="kv-sr">{text}</span>

@@ -1,6 +1,16 @@
 import { describe, expect, test } from "vitest";
 import type { ClusterStatusRow, Resource } from "../api/types";
-import { DATACENTER_KEY, labelOf, looksSame, readCluster, stepOnKey, visibleRows } from "./model";
+import {
+  sharedStorages,
+  storageState,
+  DATACENTER_KEY,
+  labelOf,
+  looksSame,
+  readCluster,
+  stepOnKey,
+  visibleRows,
+  type Node,
+} from "./model";
 
 const status: ClusterStatusRow[] = [
   { type: "cluster", id: "cluster", name: "home", version: 2, nodes: 2, quorate: 1 },
@@ -118,4 +128,15 @@ test("a label does not repeat the id of a guest without a name", () => {
 
 test("an empty name is no name", () => {
   expect(labelOf({ vmid: 100, name: "" })).toBe("100");
+});
+
+test("a sleeping node does not hide the fault of a shared storage", () => {
+  const node = (isOff: boolean) =>
+    ({ storages: [{ name: "nas", available: false, isOff, resource: { shared: 1 } }] }) as Node;
+  for (const nodes of [
+    [node(false), node(true)],
+    [node(true), node(false)],
+  ]) {
+    expect(sharedStorages({ nodes }).map(storageState)).toEqual(["unknown"]);
+  }
 });

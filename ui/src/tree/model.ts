@@ -96,12 +96,22 @@ export function plannedStateOf({ nodes }: Pick<Cluster, "nodes">, name: string):
 /** Returns whether a node is offline against the plan. */
 export const isLost = (node: Pick<Node, "state" | "resource">): boolean => shownNodeState(node) === "offline";
 
+/** Returns whether a node is offline as planned. */
+export const isOffAsPlanned = (node: Pick<Node, "state" | "resource">): boolean =>
+  node.state === "offline" && !isLost(node);
+
 export interface Storage {
   name: string;
   node: string;
   available: boolean;
+  /** Whether its node is off as planned. */
+  isOff?: boolean;
   resource: Resource;
 }
+
+/** Returns the word for a storage's state. */
+export const storageState = ({ available, isOff }: Storage) =>
+  available ? "available" : isOff ? "off" : "unknown";
 
 export interface Cluster {
   /** The cluster's name; undefined on a node without a cluster. */
@@ -155,7 +165,11 @@ export function readCluster(status: ClusterStatusRow[], resources: Resource[]): 
   }
   for (const storage of resources.flatMap(readStorage).sort((a, b) => a.name.localeCompare(b.name))) {
     const node = nodes.get(storage.node);
-    node?.storages.push({ ...storage, available: storage.available && node.state !== "offline" });
+    node?.storages.push({
+      ...storage,
+      available: storage.available && node.state !== "offline",
+      isOff: isOffAsPlanned(node),
+    });
   }
   return {
     name: clusterRow?.name,
@@ -318,7 +332,10 @@ function groupedRows(guests: readonly Guest[], folded: ReadonlySet<string>, by: 
 export function sharedStorages({ nodes }: Pick<Cluster, "nodes">): Storage[] {
   const byName = new Map<string, Storage>();
   for (const storage of nodes.flatMap(({ storages }) => storages)) {
-    if (storage.resource.shared && !byName.get(storage.name)?.available) byName.set(storage.name, storage);
+    const known = byName.get(storage.name);
+    // A node that is off must not hide the fault that another node reports.
+    const isBetter = known === undefined || (!known.available && !storage.isOff);
+    if (storage.resource.shared && isBetter) byName.set(storage.name, storage);
   }
   return [...byName.values()].sort((a, b) => a.name.localeCompare(b.name));
 }
