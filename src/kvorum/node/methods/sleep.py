@@ -365,7 +365,7 @@ async def _follow_test(store: Store, node: str, schedule: str, log: TaskLog) -> 
         return
     on = [store.on_files(absences.FOLDER), store.watch_membership]
     sleep = await until(lambda: absences.planned(store).get(node), on=on, within_s=_BEGIN_S)
-    while True:
+    while True:  # own loop: one pass for each way of waking, which waits for events
         await _follow_sleep(store, node, sleep, log)
         if len(results := ways.read(Edit(store), node)) == len(Way):
             break
