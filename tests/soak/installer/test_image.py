@@ -259,6 +259,7 @@ def update_the_uefi_loader(console: Console) -> None:
 
 def restore_from_the_second_disk(console: Console) -> None:
     """Follows docs/lost-cluster.md."""
+    console.run("systemctl is-system-running --wait")  # the login comes before the daemons
     assert "0000:02:00.0" in console.run("readlink /sys/class/net/nic0"), "the card's bus has shifted"
     assert "nic0" in console.run("ls /sys/class/net/vmbr0/brif")
     assert "/" in console.run("lsblk -no MOUNTPOINT /dev/disk/by-id/nvme-*_FIRST-part4")
