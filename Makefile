@@ -59,7 +59,7 @@ help:
 	@sed -n 's/^## //p' Makefile
 
 # Says within a second what keeps a lab from running on this machine; nothing has to be installed for it.
-LAB_CAN_RUN = PYTHONPATH=src $(PYTHON) -c 'import sys; from kvorum.lab import needs; sys.exit(needs.main())'
+LAB_CAN_RUN = PYTHONPATH=src $(PYTHON) -c 'import sys; from kvorum.devtools.lab import needs; sys.exit(needs.main())'
 
 # After sudo, the owner of the clone gets root's new files in it, so that `make test` still works without root.
 IS_SUDO := $(filter 0:$(shell stat -c %u .),$(shell id -u):$(SUDO_UID))
@@ -216,7 +216,7 @@ soak-store: soak-tools
 WALKS ?= 20
 soak-ha: build/system-venv
 	$(BIN)/python bench/soak_ha.py --seeds $(SEEDS) --first $(FIRST)
-	KVORUM_SOAK=1 $(PARALLEL) --timeout=14400 tests/sim tests/unit/rolling/test_rolling_steps.py -k "not (test_store_ or test_votes_)"
+	KVORUM_SOAK=1 $(PARALLEL) --timeout=14400 tests/sim tests/unit/workflows/rolling_update/test_rolling_steps.py -k "not (test_store_ or test_votes_)"
 	KVORUM_SOAK=1 KVORUM_WALK_SEED=$(FIRST) KVORUM_WALK_SEEDS=$(WALKS) $(BIN)/pytest tests/soak/crossing/test_crossing_walk.py
 
 clean:
@@ -267,5 +267,5 @@ src/kvorum/server/page/index.html: $(UI) ui/node_modules/.stamp
 	$(NPM) run build
 	@touch $@
 
-src/kvorum/server/manual/index.html: $(MANUAL) $(wildcard docs/images/* packaging/manual/*) packaging/build_manual.py src/kvorum/moving/before_move.py | build/lab-venv
+src/kvorum/server/manual/index.html: $(MANUAL) $(wildcard docs/images/* packaging/manual/*) packaging/build_manual.py src/kvorum/workflows/pve_import/before_move.py | build/lab-venv
 	$(BIN)/python packaging/build_manual.py

@@ -75,7 +75,7 @@ async def serve_ours(port: int, root: Path) -> None:
     """
     from memory_store import MemoryStore
 
-    from kvorum.access import GeneratedPassword
+    from kvorum.api.access import GeneratedPassword
     from kvorum.cluster.keys.node_files import ensure_node_files
     from kvorum.core.paths import Paths
     from kvorum.server import pvedaemon, pveproxy
@@ -143,7 +143,7 @@ async def populate(store: Any, nodes: list[str]) -> None:
 
 async def _publish(store: Any, node: str, nodes: list[str]) -> None:
     """Publishes new statistics of ``node`` and its guests."""
-    from kvorum.guests.status.statistics import KEY, GuestRecord
+    from kvorum.guests.model.status.statistics import KEY, GuestRecord
     from kvorum.node import record
 
     now = time.monotonic_ns()
@@ -374,8 +374,8 @@ def _cpu_s(pid: int) -> float:
 
 def _ticket(user: str, root: Path) -> str:
     """Returns an authorization header for ``user``. Signs the ticket itself, so no login is needed."""
-    from kvorum.access.signing import private_key
-    from kvorum.access.tickets import user_ticket
+    from kvorum.api.access.signing import private_key
+    from kvorum.api.access.tickets import user_ticket
 
     ticket = user_ticket(private_key((root / "authkey").read_bytes()), user, time.time())
     return f"Authorization: PVEAuthCookie={ticket}\r\n"

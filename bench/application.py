@@ -20,7 +20,7 @@ sys.path[:0] = [str(TESTS), str(TESTS / "lab")]
 from lab_tools.registry import REGISTRY, START_REGISTRY, share  # noqa: E402
 from lab_tools.vm import PYTHON  # noqa: E402
 
-from kvorum.lab import Lab  # noqa: E402
+from kvorum.devtools.lab import Lab  # noqa: E402
 
 TIMEOUT_S = 1800.0
 ON_NODE = """

@@ -61,12 +61,12 @@ from scopes import Scopes
 from typical_hardware import disk_options
 
 from kvorum.backup.errors import BackupError
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
-from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.operations.restoring import RestoreOptions
 
 MIB, THREADS = 1 << 20, 2
 BLOCK_BYTES = 64 << 10
@@ -215,7 +215,7 @@ class Bench:
                 began = time.thread_time()
                 for child in psutil.Process().children():
                     with contextlib.suppress(psutil.Error, OSError):
-                        if "kvorum.backup.worker" in child.cmdline():
+                        if "kvorum.backup.worker_main" in child.cmdline():
                             status = Path(f"/proc/{child.pid}/status").read_text()
                             peak = int(status.partition("VmHWM:")[2].split()[0]) >> 10
                             self.memory[phase] = max(peak, self.memory.get(phase, 0))

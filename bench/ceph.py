@@ -23,8 +23,8 @@ import counting_guest
 from ceph_lab import STORAGE, connected_ceph, roots_with_ceph, start_ha
 from lab_cluster import NODES, SHARED, Cluster, form
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 VMID = 9760
 DEADLINE_S = 180

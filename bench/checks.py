@@ -20,8 +20,8 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 
 from lab_cluster import Cluster
 
-from kvorum.guest_checks.course import PASSING_EVERY_S
-from kvorum.lab import Lab, templates
+from kvorum.devtools.lab import Lab, templates
+from kvorum.guests.checks.course import PASSING_EVERY_S
 
 FIRST, NODE, STORAGE = 9600, "n1", "bench-checks"
 DAEMONS = [f"system.slice/{name}.service" for name in ("pvedaemon", "pveproxy", "pve-cluster")]

@@ -36,7 +36,7 @@ from corosync_ring import Ring, corosync_ring, unavailable
 from followed_ring import followed_ring
 from qdevice_death import deaths as deaths_with_qdevice
 
-from kvorum.corosync import Quorum
+from kvorum.store.corosync import Quorum
 
 ROUNDS = 5
 NODES = (1, 2, 3)

@@ -7,8 +7,8 @@ import json
 from contenders import compare
 from figures import median, show
 
-from kvorum.lab import Lab, templates
-from kvorum.lab.demo import DemoCluster
+from kvorum.devtools.lab import Lab, templates
+from kvorum.devtools.lab.demo import DemoCluster
 
 ROUNDS, COLD_ROUNDS, RESTARTS = 21, 7, 3
 TIMER = """

@@ -16,12 +16,12 @@ from pathlib import Path
 
 import psutil
 
-from kvorum.blocks import storage_daemon
-from kvorum.blocks.nbd import NbdClient
-from kvorum.qemu.transport.serving import serve_locally
+from kvorum.guests.qemu.transport.serving import serve_locally
 from kvorum.replication.transfer.comparison import Comparison, LocalSide, all_blocks
 from kvorum.replication.transfer.reading import READ_BYTES
 from kvorum.storage import Source
+from kvorum.storage.blocks import storage_daemon
+from kvorum.storage.blocks.nbd import NbdClient
 
 SIZE = 500 << 30
 

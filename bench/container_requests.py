@@ -19,8 +19,8 @@ from pathlib import Path
 
 from figures import median, ratio, show
 
-from kvorum.container.volumes import relay_main
 from kvorum.core import programs
+from kvorum.guests.container.volumes import relay_main
 
 SIZE_MIB = 64
 CASES = {

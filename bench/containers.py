@@ -30,8 +30,8 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 
 from lab_tools.vm import PYTHON
 
-from kvorum.lab import Lab, templates
-from kvorum.lab.demo import DemoCluster
+from kvorum.devtools.lab import Lab, templates
+from kvorum.devtools.lab.demo import DemoCluster
 
 SCRIPT = Path(__file__).with_name("containers_node") / "measure.py"
 TIMEOUT_S = 3600.0

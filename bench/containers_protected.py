@@ -13,8 +13,8 @@ from functools import partial
 
 from ha_replicas import wait
 
-from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
-from kvorum.lab.templates import BUSYBOX
+from kvorum.devtools.lab.demo import SHARED_MOUNT, DemoCluster
+from kvorum.devtools.lab.templates import BUSYBOX
 
 CT, VM, NOTES = "9590", "9591", "bench-container"
 _NEVER = ("--schedule", "2099-1-1")

@@ -8,10 +8,10 @@ import tempfile
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 
-from kvorum.lab import Lab, plan
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.rootfs import cached_root
+from kvorum.devtools.lab import Lab, plan
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.rootfs import cached_root
 
 PAGE_PORT = 8206
 

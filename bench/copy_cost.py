@@ -29,7 +29,7 @@ sys.path.insert(0, str(ROOT / "tests/shared"))
 import node_qemu  # noqa: E402
 from three_nodes import ThreeNodes, running_cluster  # noqa: E402
 
-from kvorum.lifecycle.manager import GuestManager  # noqa: E402
+from kvorum.guests.lifecycle.manager import GuestManager  # noqa: E402
 
 
 def enter_units_environment() -> None:

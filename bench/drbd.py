@@ -25,11 +25,11 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 
 from lab_servers import Server, add_thin_pools, form_cluster
 
-from kvorum.lab import Lab
-from kvorum.lab.cache import cache_dir
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.guest.packages import Apt
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.cache import cache_dir
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.guest.packages import Apt
+from kvorum.devtools.lab.plan import Plan
 
 MIB = 1 << 20
 SETUP, META = "/usr/lib/drbd/drbdsetup-84", "/usr/sbin/drbdmeta"

@@ -25,11 +25,11 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 
 from lab_tools.vm import Vm, image_of
 
-from kvorum.lab import Lab
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.guest.tools import unpacked_command
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.guest.tools import unpacked_command
+from kvorum.devtools.lab.plan import Plan
 
 SCRIPTS = Path(__file__).with_name("firewall_node")
 FILES = """

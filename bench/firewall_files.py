@@ -9,10 +9,10 @@ from collections.abc import Awaitable, Callable, Mapping
 from functools import partial
 from typing import Any
 
-from kvorum.firewall.loader import Loader
-from kvorum.firewall.model import CLUSTER_FILE, MAX_GUEST_RULES
-from kvorum.interface import Identity, to_json
-from kvorum.interface.encode import success
+from kvorum.api.declaration import Identity, to_json
+from kvorum.api.declaration.encode import success
+from kvorum.network.firewall.loader import Loader
+from kvorum.network.firewall.model import CLUSTER_FILE, MAX_GUEST_RULES
 
 Steps = Mapping[str, Callable[[], Awaitable[object]]]
 ON, DC, VM = "[OPTIONS]\nenable: 1\n", "/cluster/firewall", "/nodes/n1/qemu/100/firewall"

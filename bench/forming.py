@@ -23,9 +23,9 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 from corosync_ring import corosync_ring
 from lab_cluster import Cluster, address
 
-from kvorum.lab import Lab
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.plan import Plan
 
 NODES = 8
 GOALS_S = {"create": 5.0, "join": 8.0, "eight_nodes": 90.0, "delnode": 5.0}

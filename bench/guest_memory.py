@@ -21,11 +21,11 @@ from typing import Any
 
 from figures import median, show
 
-from kvorum.guests.vm_config import VmConfig
-from kvorum.qemu import heartbeat
-from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.process import Process
-from kvorum.qemu.qmp import Monitor
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.qemu import heartbeat
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.process import Process
+from kvorum.guests.qemu.qmp import Monitor
 
 GUESTS, QEMUS, ROUNDS, ROUND_S = 500, 25, 7, 7.5
 

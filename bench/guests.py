@@ -29,7 +29,7 @@ from figures import median, ratio, show
 from memory import PROBE
 
 from kvorum.core.errors import KvorumError
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 SCRIPTS = Path(__file__).with_name("guests_node")
 FIRST = 9700

@@ -40,12 +40,12 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 from lab_tools.quorum_device import add_quorum_device
 
 from kvorum.core.errors import KvorumError
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import DemoCluster, Demonstration, prepare
+from kvorum.devtools.lab.demo_watch import EchoWatch
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.model import Event
-from kvorum.lab import Lab
-from kvorum.lab.demo import DemoCluster, Demonstration, prepare
-from kvorum.lab.demo_watch import EchoWatch
 
 DAEMONS = ("pve-ha-lrm", "pve-ha-crm")
 DEADLINE_S = 120

@@ -15,14 +15,14 @@ from dataclasses import replace
 
 from figures import show, spread
 
+from kvorum.guests.placement.affinity import compile_rules
+from kvorum.guests.placement.board import Scheduler
+from kvorum.guests.placement.model import Usage
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Node, Result, State, Status
 from kvorum.ha.outlook.admission import admission
 from kvorum.ha.settings.config import RESOURCES, RULES, HaFile, resources, rules
-from kvorum.placement.affinity import compile_rules
-from kvorum.placement.board import Scheduler
-from kvorum.placement.model import Usage
 
 NODES, GUESTS, RULE_COUNT, ROUNDS = 32, 5_000, 500, 20
 GIB = 1 << 30

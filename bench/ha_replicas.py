@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from kvorum.lab.demo import DemoCluster
+from kvorum.devtools.lab.demo import DemoCluster
 
 FIRST_VMID, UNPAUSED, ORDERS = 7000, 3, 5
 AIM_S, DEADLINE_S = 25.0, 600.0

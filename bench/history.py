@@ -42,7 +42,7 @@ from large_disks import JOB, at_rest, points_in_disk
 from three_nodes import ThreeNodes
 from typical_guest import GIB, PACED, Layout, Load, TypicalGuest, qemu_img
 
-from kvorum.qemu.qmp import Monitor
+from kvorum.guests.qemu.qmp import Monitor
 from kvorum.replication.copies.spent_points import SpentPoints
 from kvorum.storage.images import operations
 from kvorum.storage.model import StorageStatus

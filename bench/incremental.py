@@ -25,12 +25,12 @@ from backup import DATA, MIB, RESTORED, THREADS, Bench, Lines, two_nodes
 from copy_cost import used_s
 from figures import median, show
 
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.job import BackupJob
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.ids import VolumeId
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.operations.restoring import RestoreOptions
 from kvorum.storage.kinds.restic.storage import ResticStorage
 
 WRITES = 20

@@ -47,10 +47,10 @@ from sleeping_nodes import Home
 from three_nodes import ThreeNodes, running_cluster, until
 from typical_guest import GIB, SECTOR, Layout, Load, TypicalGuest, qemu_img
 
-from kvorum.blocks import nbd
-from kvorum.blocks.block_set import BLOCK_BYTES
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records.freshness_reader import FreshnessReader
+from kvorum.storage.blocks import nbd
+from kvorum.storage.blocks.block_set import BLOCK_BYTES
 
 MIB, JOB = 1 << 20, "100-0"
 Figures = dict[str, float]

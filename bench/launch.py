@@ -26,7 +26,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 from lab_tools import cloud_image
 from lab_tools.vm import PYTHON
 
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 TIMEOUT_S = 3600.0
 ON_NODE = """

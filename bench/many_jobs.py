@@ -24,8 +24,8 @@ import node_qemu
 import three_nodes
 from three_nodes import ThreeNodes, running_cluster
 
-from kvorum.lifecycle import publisher
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle import publisher
+from kvorum.guests.lifecycle.manager import GuestManager
 
 FIRST, WRITERS, ROUNDS, IDLE_S = 100, 5, 4, 10
 

@@ -23,8 +23,8 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
 
 import chromium
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import DemoCluster
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import DemoCluster
 
 UNITS = ("pve-cluster", "pvedaemon", "pveproxy", "pve-ha-crm", "pve-ha-lrm")
 SETTLE_S, IDLE_S = 40, 60

@@ -33,21 +33,21 @@ from memory_store import MemoryStore
 
 from kvorum.backup.jobs import overdue
 from kvorum.core import features
-from kvorum.guests.status import statistics
-from kvorum.guests.status.statistics import GuestRecord
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.status import statistics
+from kvorum.guests.model.status.statistics import GuestRecord
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.placement.model import Usage
 from kvorum.ha.manager import status_file
 from kvorum.ha.model import ManagerStatus, Mode, State, Status
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gaps
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
-from kvorum.metrics import catalog, exporter, host, prometheus
-from kvorum.metrics.collector import Collector
+from kvorum.monitoring.metrics import catalog, exporter, host, prometheus
+from kvorum.monitoring.metrics.collector import Collector
+from kvorum.monitoring.verdict.verdict_reader import Verdicts
 from kvorum.node import record
 from kvorum.node.facts import Sampler
-from kvorum.placement.model import Usage
-from kvorum.protection.verdict_reader import Verdicts
 from kvorum.replication.records import announcement, contents
 from kvorum.store import Member, Membership
 

@@ -33,11 +33,11 @@ from typing import Any, Self
 
 from figures import median, ratio, show
 
-from kvorum.lab import Lab, plan
-from kvorum.lab.demo import BOOT_TIMEOUT_S, SHARED_MOUNT, DemoCluster, Demonstration
-from kvorum.lab.demo_watch import EchoWatch
-from kvorum.lab.guest.ring import address_of
-from kvorum.lab.image import build
+from kvorum.devtools.lab import Lab, plan
+from kvorum.devtools.lab.demo import BOOT_TIMEOUT_S, SHARED_MOUNT, DemoCluster, Demonstration
+from kvorum.devtools.lab.demo_watch import EchoWatch
+from kvorum.devtools.lab.guest.ring import address_of
+from kvorum.devtools.lab.image import build
 
 SCRIPT = Path(__file__).with_name("bare_qmp.py")
 EVENTS = Path(__file__).with_name("events.py")

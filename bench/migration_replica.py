@@ -32,7 +32,7 @@ from figures import median, ratio, show
 sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
 from three_nodes import ThreeNodes, running_cluster, until
 
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.jobs.runner import Runner
 
 EVENTS = Path(__file__).with_name("events.py")

@@ -25,8 +25,8 @@ from contextlib import ExitStack
 from figures import median, ratio, show
 from migration import EVENTS, Standstill
 
-from kvorum.lab import Lab, plan
-from kvorum.lab.demo import DemoCluster
+from kvorum.devtools.lab import Lab, plan
+from kvorum.devtools.lab.demo import DemoCluster
 
 MIB = 1 << 20
 DATA_MIB, CHANGE_MIB, SNAPSHOTS, ROUNDS = 64, 8, 4, 3

@@ -18,8 +18,8 @@ import urllib3
 from figures import ratio, show
 from memory import PROBE
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import DemoCluster
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import DemoCluster
 
 GOAL_MIB = 75
 DAEMONS = ("pvedaemon", "pveproxy", "pve-cluster")

@@ -31,9 +31,9 @@ from lab_cluster import form
 from lab_networks import OUTSIDE, WEB, Site
 from qdevice_death import VOTES, with_qdevice
 
-from kvorum.lab import Lab
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.plan import Plan
 
 BY_HAND = """
 ip link add lab mtu 1400 up type bridge

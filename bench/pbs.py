@@ -31,12 +31,12 @@ from backup_server import CHUNK, MANIFEST, SECRET, BackupServer, blob_of, data_o
 from figures import median, show
 from incremental import change
 
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.job import BackupJob
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.ids import VolumeId
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.operations.restoring import RestoreOptions
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 
 

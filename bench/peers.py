@@ -27,9 +27,9 @@ from figures import median, ratio, show
 from peers_data import MIB, Blocks, Files
 from peers_guests import Guest, Pair, install
 
-from kvorum.lab import Lab, plan
-from kvorum.lab.commands import find_deb
-from kvorum.lab.rootfs import cached_root
+from kvorum.devtools.lab import Lab, plan
+from kvorum.devtools.lab.commands import find_deb
+from kvorum.devtools.lab.rootfs import cached_root
 
 SMALL_MIB = 256
 """The most data of a container, and of the disk that moves and goes back."""

@@ -14,8 +14,8 @@ from pathlib import Path
 import peers_data
 
 from kvorum.core.cgroup import hierarchy
-from kvorum.lab import Lab, templates
-from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
+from kvorum.devtools.lab import Lab, templates
+from kvorum.devtools.lab.demo import SHARED_MOUNT, DemoCluster
 
 TIMEOUT_S = 7200.0
 EXPECTED, PIECES = f"{SHARED_MOUNT}/{peers_data.EXPECTED}", f"{SHARED_MOUNT}/{peers_data.PIECES}"

@@ -23,8 +23,8 @@ sys.path.insert(0, str(BENCH.parent / "tests/shared/lab"))
 
 from lab_tools.vm import PYTHON, Vm, add_test_helpers, image_of  # noqa: E402
 
-from kvorum.lab.commands import cached_roots, find_deb  # noqa: E402
-from kvorum.lab.plan import Plan  # noqa: E402
+from kvorum.devtools.lab.commands import cached_roots, find_deb  # noqa: E402
+from kvorum.devtools.lab.plan import Plan  # noqa: E402
 
 TIMEOUT_S = 7200.0
 COUNTING = ("-icount", "shift=0")

@@ -23,7 +23,7 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests" / "shared"))
 
 from guests_world import Lines, World, qemu_facts
 
-from kvorum.qemu.qmp import Monitor, Subscription
+from kvorum.guests.qemu.qmp import Monitor, Subscription
 
 ROUNDS, SIZE_MIB = 50, 1024
 KEYS = ("scsi0", "scsi1")

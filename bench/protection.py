@@ -22,26 +22,26 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared"))
 
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import plain, to_json
 from kvorum.backup.jobs import overdue
-from kvorum.cluster.votes.current import stored_shape
+from kvorum.cluster.status.current import stored_shape
 from kvorum.core import features
-from kvorum.guests.status import statistics
-from kvorum.guests.status.statistics import GuestRecord
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.status import statistics
+from kvorum.guests.model.status.statistics import GuestRecord
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.placement.model import Usage
 from kvorum.ha.manager import status_file
 from kvorum.ha.model import ManagerStatus, Mode, State, Status
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gaps
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
-from kvorum.interface import plain, to_json
-from kvorum.placement.model import Usage
-from kvorum.protection import backup_lists, verdict_reader
-from kvorum.protection.backup_lists import BackupList, Entry
-from kvorum.protection.methods.verdicts import row_of
-from kvorum.protection.problems import find_problems
-from kvorum.protection.verdict import Level
-from kvorum.protection.verdict_reader import Verdicts
+from kvorum.monitoring.verdict import backup_lists, verdict_reader
+from kvorum.monitoring.verdict.backup_lists import BackupList, Entry
+from kvorum.monitoring.verdict.methods.verdicts import row_of
+from kvorum.monitoring.verdict.problems import find_problems
+from kvorum.monitoring.verdict.verdict import Level
+from kvorum.monitoring.verdict.verdict_reader import Verdicts
 from kvorum.replication.records import announcement, contents
 from kvorum.storage import statistics as storage_statistics
 from kvorum.storage.statistics import StorageRecord

@@ -18,9 +18,9 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 
 from lab_cluster import Cluster, _links, address, join
 
-from kvorum.lab import Lab, needs
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, needs
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.plan import Plan
 
 NODES = ("n1", "n2")
 QNETD = "198.18.10.201"
@@ -30,7 +30,7 @@ _STORE_VOTES = "journalctl -u pve-cluster -o cat | grep 'vote is.* here' | tail 
 # Runs on the survivor and prints both times. The nodes share this machine's monotonic clock.
 _WATCH = """
 import asyncio, json, time
-from kvorum.corosync import Quorum
+from kvorum.store.corosync import Quorum
 told = asyncio.Event()
 def change(quorate, ring, nodes):
     if quorate and len(nodes) == 1:

@@ -29,10 +29,10 @@ import pytest
 from guests_world import World, qemu_facts
 from replication_world import KEYS, MIB, Replication
 
-from kvorum.blocks import storage_daemon
-from kvorum.qemu import secret
-from kvorum.qemu.transport.serving import serve
+from kvorum.guests.qemu import secret
+from kvorum.guests.qemu.transport.serving import serve
 from kvorum.storage import Source
+from kvorum.storage.blocks import storage_daemon
 
 DATA_MIB, FIRST, NEXT = 256, 5, 10
 

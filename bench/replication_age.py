@@ -23,8 +23,8 @@ import psutil
 from boot_sectors import mixed_sector
 from figures import median, ratio, show
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import SHARED_MOUNT, DemoCluster
 
 SCRIPTS = Path(__file__).with_name("replication_node")
 DAEMON = ["-I", "-m"]

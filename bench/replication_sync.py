@@ -44,19 +44,19 @@ from lab_sync import Pair, settings
 from lab_tools.quorum_device import add_quorum_device
 from three_nodes import ThreeNodes, running_cluster, until
 
-from kvorum.blocks.nbd import NbdClient
-from kvorum.blocks.nbd_handshake import open_export
-from kvorum.lab import Lab
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu import nbd_server, secret
-from kvorum.qemu import sync_nodes as nodes
-from kvorum.qemu.host_resources import PlainHostResources
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.qemu import nbd_server, secret
+from kvorum.guests.qemu import sync_nodes as nodes
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.vm.synchronous.server import ReplicaServer
 from kvorum.replication.records import primary
 from kvorum.storage import Source
-from kvorum.vm.synchronous.server import ReplicaServer
+from kvorum.storage.blocks.nbd import NbdClient
+from kvorum.storage.blocks.nbd_handshake import open_export
 
 MIB, BLOCK, ROUNDS = 1 << 20, 4096, 3
 PLANS = {"three": Plan(3, local_mib=256), "qdevice": Plan(2, plain=1, local_mib=256)}

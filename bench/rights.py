@@ -38,8 +38,8 @@ def user_cfg() -> str:
 async def measure() -> None:
     from memory_store import MemoryStore
 
-    from kvorum.access import AccessAuthority
-    from kvorum.interface import Identity
+    from kvorum.api.access import AccessAuthority
+    from kvorum.api.declaration import Identity
 
     store = MemoryStore("n1")
     await store.write("user.cfg", user_cfg())
@@ -74,8 +74,8 @@ async def resources_ms() -> dict[str, float]:
     """Returns the milliseconds that it takes to compute /cluster/resources, for each of two users."""
     from memory_store import MemoryStore
 
-    from kvorum.access import AccessAuthority
-    from kvorum.interface import Context, Identity, Services
+    from kvorum.api.access import AccessAuthority
+    from kvorum.api.declaration import Context, Identity, Services
     from kvorum.node.methods.index import ResourceFilter, cluster_resources
     from kvorum.node.resource_rows import ResourceRows
     from kvorum.store import Member, Membership

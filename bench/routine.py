@@ -25,10 +25,10 @@ from figures import median, show
 import node_qemu
 from three_nodes import ThreeNodes, running_cluster
 
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.methods.vzdump import start_job
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.tasks import TaskRunner
+from kvorum.guests.lifecycle.manager import GuestManager
 
 VMIDS, REPLICAS, BACKUPS, ROUNDS = range(100, 103), 24, 4, 5
 

@@ -6,8 +6,8 @@ import contextlib
 from collections.abc import Sequence
 from pathlib import Path
 
-from kvorum.guests.vm_config import VmConfig
-from kvorum.qemu.host_resources import BACKGROUND_WEIGHT, DEFAULT_WEIGHT, PlainHostResources
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.qemu.host_resources import BACKGROUND_WEIGHT, DEFAULT_WEIGHT, PlainHostResources
 
 
 class Scopes(PlainHostResources):

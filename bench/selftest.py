@@ -14,8 +14,8 @@ sys.path.insert(0, str(Path(__file__).parents[1] / "tests/shared/lab"))
 from lab_cluster import NODES, form, roots_of
 from lab_selftest import Site
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 GOAL_S = 300
 

@@ -19,8 +19,8 @@ import lab_file_reader
 import lab_sample_disks
 from lab_cluster import roots_of
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 GOAL_MIB = 200
 _COUNT = """
@@ -28,8 +28,8 @@ import asyncio, pathlib, sys, tempfile, threading
 from kvorum.backup.archive.windows import WINDOW_BYTES, ArchiveWindows
 from kvorum.backup.restore.containers import CACHED_PIECES
 from kvorum.backup.worker import jobs, serving
-from kvorum.file_restore.reader.protocol import Begin, Read
-from kvorum.file_restore.readers import Readers
+from kvorum.workflows.file_restore.reader.protocol import Begin, Read
+from kvorum.workflows.file_restore.readers import Readers
 
 read, unpack, ready, folder = [], ArchiveWindows._unpack, threading.Event(), pathlib.Path(tempfile.mkdtemp())
 ArchiveWindows._unpack = lambda self, number: read.append(number) or unpack(self, number)

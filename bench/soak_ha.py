@@ -18,8 +18,8 @@ from collections import Counter
 from functools import partial
 from pathlib import Path
 
-from kvorum.ha.simulate.faults import walk
-from kvorum.ha.simulate.walk import Shape
+from kvorum.devtools.ha_simulator.faults import walk
+from kvorum.devtools.ha_simulator.walk import Shape
 
 SHAPES = (
     Shape(),

@@ -19,7 +19,7 @@ from pathlib import Path
 
 from figures import median, ratio, show
 
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 SCRIPT = Path(__file__).with_name("storage_node") / "measure.py"
 STORE = Path(__file__).parents[1] / "tests/shared/memory_store.py"

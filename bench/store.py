@@ -34,8 +34,8 @@ from typing import Any, TypeAlias
 from figures import median, ratio, show, spread
 
 from kvorum.core.errors import KvorumError
-from kvorum.lab import Lab, plan
-from kvorum.lab.demo import DemoCluster
+from kvorum.devtools.lab import Lab, plan
+from kvorum.devtools.lab.demo import DemoCluster
 
 Figures: TypeAlias = dict[str, Any]
 """The JSON result of a probe (a command of ``store_node``)."""

@@ -31,10 +31,10 @@ from three_nodes import NAMES, running_cluster
 from typical_guest import GIB, Layout, Load
 from typical_hardware import typical
 
-from kvorum.lab import Lab
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.demo import SHARED_MOUNT, DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 PERIOD_S, DAY_S = 30, 86400
 RESTING = Load(count=0, plain_sectors=8)

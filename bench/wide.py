@@ -34,9 +34,9 @@ import node_qemu
 import three_nodes
 from three_nodes import NAMES, ThreeNodes, running_cluster
 
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.api.tasks import TaskRunner
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.records.config import jobs
-from kvorum.tasks import TaskRunner
 
 FIRST, TRIES, AT_ONCE = 1000, 3, 3
 VM = f"/nodes/n1/qemu/{FIRST}"

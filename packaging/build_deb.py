@@ -19,8 +19,8 @@ from node_environment import HOME, MODULES, REPOSITORY, install
 from notices import copyright_file
 
 from kvorum.cli.table import Table
-from kvorum.lab.guest.packages import FetchFailed, run
-from kvorum.lab.rootfs import BUILD_S
+from kvorum.devtools.lab.guest.packages import FetchFailed, run
+from kvorum.devtools.lab.rootfs import BUILD_S
 
 HERE = REPOSITORY / "packaging"
 BARE = ("pvereport", "pveversion")
@@ -105,7 +105,11 @@ def add_files(content: Path, version: str) -> None:
     for script in ("add-uefi-loader", "code-copies", "start-lxc"):
         put(content / "usr/share/kvorum" / script, (HERE / script).read_text(), 0o755)
     modules = content / MODULES / "kvorum"
-    put(content / "usr/share/kvorum/before_move.py", (modules / "moving/before_move.py").read_text(), 0o755)
+    put(
+        content / "usr/share/kvorum/before_move.py",
+        (modules / "workflows/pve_import/before_move.py").read_text(),
+        0o755,
+    )
     table = json.loads((modules / "cli/commands.json").read_text())["commands"]
     put(content / "usr/share/kvorum/completion.bash", (modules / "cli/completion.bash").read_text())
     completions = content / "usr/share/bash-completion/completions"
@@ -116,7 +120,7 @@ def add_files(content: Path, version: str) -> None:
         if command not in BARE:
             # bash-completion looks for the command's name
             (completions / command).symlink_to("../../kvorum/completion.bash")
-    lab = f"#!/{HOME}/bin/python -I\nfrom kvorum.lab.main import main\nmain()\n"
+    lab = f"#!/{HOME}/bin/python -I\nfrom kvorum.cli.kvorum import main\nmain()\n"
     put(content / "usr/bin/kvorum", lab, 0o755)
     commands = Table.load(modules / "cli/commands.json")
     for program, page in manual.pages(commands, version, kvorum_manual.commands()).items():

@@ -17,7 +17,7 @@ from collections.abc import Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
-from kvorum.lab import rootfs
+from kvorum.devtools.lab import rootfs
 
 FILES = Path(__file__).parent / "installer"
 PACKAGES = (

@@ -27,7 +27,7 @@ GERMAN = DOCS / "de"
 CHANGELOG = REPOSITORY / "CHANGELOG.md"
 CHANGELOG_PLACE = DOCS / "changelog.md"
 OUTPUT = REPOSITORY / "src/kvorum/server/manual"
-DOWNLOADS = [REPOSITORY / "src/kvorum/moving/before_move.py"]
+DOWNLOADS = [REPOSITORY / "src/kvorum/workflows/pve_import/before_move.py"]
 """The files outside docs/ that an administrator needs. A link to any other such file becomes plain text."""
 MARKDOWN = MarkdownIt("commonmark", {"html": False}).enable("table")
 WORDS = {

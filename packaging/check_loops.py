@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 SOURCE = Path(__file__).resolve().parents[1] / "src/kvorum"
-EXEMPT = ("core/reconciler.py", "cli/", "lab/")
+EXEMPT = ("core/reconciler.py", "cli/", "devtools/lab/")
 REASON = "# own loop: "
 """A loop that must stay, such as the reader of a socket, gives its reason in its first line."""
 

@@ -9,9 +9,9 @@ import sys
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
-from kvorum.lab import image, plan, templates
-from kvorum.lab.guest.packages import FetchFailed
-from kvorum.lab.rootfs import cached_root, names_in
+from kvorum.devtools.lab import image, plan, templates
+from kvorum.devtools.lab.guest.packages import FetchFailed
+from kvorum.devtools.lab.rootfs import cached_root, names_in
 
 
 def nodes() -> None:

@@ -17,10 +17,10 @@ from pathlib import Path
 
 from hatchling.builders.wheel import WheelBuilder
 
-from kvorum.lab.cache import exclusive_lock
-from kvorum.lab.guest.packages import Apt, FetchFailed, run
-from kvorum.lab.guest.tools import unpacked_command
-from kvorum.lab.rootfs import BUILD_S, SUITE
+from kvorum.devtools.lab.cache import exclusive_lock
+from kvorum.devtools.lab.guest.packages import Apt, FetchFailed, run
+from kvorum.devtools.lab.guest.tools import unpacked_command
+from kvorum.devtools.lab.rootfs import BUILD_S, SUITE
 
 REPOSITORY = Path(__file__).resolve().parent.parent
 CACHE = REPOSITORY / "build/node-environment"

@@ -6,7 +6,7 @@ import re
 from importlib.metadata import PathDistribution
 from pathlib import Path
 
-from kvorum.lab.guest.packages import FetchFailed
+from kvorum.devtools.lab.guest.packages import FetchFailed
 
 _LICENSE_FILE = re.compile(r"licen[cs]e|copying|notice|authors", re.IGNORECASE)
 PAGE_NOTICES = "kvorum/server/page/licenses.txt"

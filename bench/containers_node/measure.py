@@ -13,10 +13,10 @@ from pathlib import Path
 
 from kvorum.cli.client import Client
 from kvorum.cli.follow import follow
-from kvorum.container.lxc import host
 from kvorum.core.paths import node_paths
-from kvorum.guests.container_config import DEFAULT_ID_MAP
-from kvorum.lab.templates import BUSYBOX, DEBIAN
+from kvorum.devtools.lab.templates import BUSYBOX, DEBIAN
+from kvorum.guests.container.lxc import host
+from kvorum.guests.model.container_config import DEFAULT_ID_MAP
 
 FIRST = 9600
 CACHE = Path("/var/lib/vz/template/cache")

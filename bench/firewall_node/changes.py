@@ -21,12 +21,12 @@ sys.path.insert(0, str(Path(__file__).parents[2] / "tests/shared"))
 from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
-from kvorum.firewall import kernel as kernel_module
-from kvorum.firewall import loader as loader_module
-from kvorum.firewall import stored
-from kvorum.firewall.kernel import Kernel
-from kvorum.firewall.loader import Loader, State
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.network.firewall import kernel as kernel_module
+from kvorum.network.firewall import loader as loader_module
+from kvorum.network.firewall import stored
+from kvorum.network.firewall.kernel import Kernel
+from kvorum.network.firewall.loader import Loader, State
 
 ON = "[OPTIONS]\nenable: 1\n"
 

@@ -14,9 +14,9 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from kvorum.firewall import nft
-from kvorum.firewall.chains import Card, card_chains
-from kvorum.firewall.last_good import Chooser, Texts
+from kvorum.network.firewall import nft
+from kvorum.network.firewall.chains import Card, card_chains
+from kvorum.network.firewall.last_good import Chooser, Texts
 
 RULES = "".join(f"IN ACCEPT -dport {port} -p {name}\n" for port in range(5, 10) for name in ("tcp", "udp"))
 NETWORK = """

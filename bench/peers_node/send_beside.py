@@ -18,7 +18,7 @@ from own_pools import STORAGE, cluster_with_pools, sh
 from peers_data import MIB, new_data
 from three_nodes import ThreeNodes
 
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 
 DISK_BYTES = 8 << 30
 PIECES = {"refresh": MIB, "refresh_scattered": 64 << 10}

@@ -12,8 +12,8 @@ import time
 from collections.abc import Callable
 from pathlib import Path
 
-from kvorum.corosync import CorosyncBusy
-from kvorum.corosync.cpg import Cpg
+from kvorum.store.corosync import CorosyncBusy
+from kvorum.store.corosync.cpg import Cpg
 
 GROUP = "kvorum_bench"
 MESSAGE_BYTES = 700

@@ -13,9 +13,9 @@ from typing import TypeVar
 import kvorum
 from kvorum.core.findings import Reason
 from kvorum.core.problems import Case, ProblemType, Trait, View
-from kvorum.guests import fit
-from kvorum.problems.causes import TRAITS
-from kvorum.protection import codes as verdicts
+from kvorum.guests.model import fit
+from kvorum.monitoring.problems.causes import TRAITS
+from kvorum.monitoring.verdict import codes as verdicts
 
 _Declaration = TypeVar("_Declaration", ProblemType, Reason)
 _HEAD = """\

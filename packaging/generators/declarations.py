@@ -8,38 +8,31 @@ from __future__ import annotations
 
 import dataclasses
 import importlib
-import importlib.util
 import json
-import pkgutil
 import re
 import typing
 from collections.abc import Iterable, Mapping
+from pathlib import Path
 from typing import Any
 
 from pydantic import BaseModel
 
 import kvorum
 from generators.openapi import directories
+from kvorum.api.declaration import Command, Method, NodeOnly, declared
 from kvorum.cli.local import LOCAL, VERB
 from kvorum.cli.output import known
 from kvorum.cli.own_options import OPTIONS
-from kvorum.interface import Command, Method, NodeOnly, declared
 
 _NUMBERED = re.compile(r"(.*[^0-9])(0|[1-9][0-9]*)")
-_TYPES_OF_GUESTS = ("operations.container", "operations.vm")
-_SKIPPED_PACKAGES = frozenset(("cli", "lab"))
 
 
 def all_methods() -> tuple[Method, ...]:
     """Import the ``methods`` of every package and return the declared methods."""
-    packages = sorted(m.name for m in pkgutil.iter_modules(kvorum.__path__) if m.ispkg)
-    for package in (*packages, *_TYPES_OF_GUESTS):
-        name = f"kvorum.{package}.methods"
-        if package in _SKIPPED_PACKAGES or importlib.util.find_spec(name) is None:
-            continue
-        module = importlib.import_module(name)
-        for part in pkgutil.iter_modules(getattr(module, "__path__", [])):
-            importlib.import_module(f"{name}.{part.name}")
+    source = Path(kvorum.__file__).parent
+    for file in sorted({*source.rglob("methods.py"), *source.rglob("methods/*.py")}):
+        name = ".".join(file.relative_to(source.parent).with_suffix("").parts)
+        importlib.import_module(name.removesuffix(".__init__"))
     return declared()
 
 

@@ -14,11 +14,11 @@ from generators import codes, openapi, typescript
 from generators import command_reference as commands_reference
 from generators.completion import script
 from generators.declarations import all_methods, build, render
+from kvorum.api.declaration import reference, router
+from kvorum.api.tasks.record import TaskRow
 from kvorum.cli import table
-from kvorum.interface import reference, router
 from kvorum.node.event_data import End, FileChange, Line, MembershipChange, Notice, Progress, Removal
 from kvorum.node.resources import GuestRow, NodeRow, StorageRow
-from kvorum.tasks.record import TaskRow
 
 COMPLETION = table.FILE.with_name("completion.bash")
 OPENAPI = router.TABLE.with_name("openapi.json")

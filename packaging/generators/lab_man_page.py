@@ -8,8 +8,8 @@ from collections.abc import Iterator
 import click
 
 from generators.man_pages import Command
-from kvorum.ha.simulate.command import ha
-from kvorum.lab.commands import lab
+from kvorum.devtools.ha_simulator.command import ha
+from kvorum.devtools.lab.commands import lab
 from kvorum.server.serve import parser
 
 

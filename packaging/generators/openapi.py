@@ -13,9 +13,8 @@ from collections import Counter
 from collections.abc import Iterable, Mapping
 from typing import Any
 
-from kvorum.core.error_codes import ErrorCode
-from kvorum.interface.declare import Method, Where
-from kvorum.interface.requirements import (
+from kvorum.api.declaration.declare import Method, Where
+from kvorum.api.declaration.requirements import (
     AllOf,
     AnyOf,
     Anyone,
@@ -30,7 +29,8 @@ from kvorum.interface.requirements import (
     RootOnly,
     UserPrivilege,
 )
-from kvorum.interface.result_schema import body_schema, is_download, result_schema
+from kvorum.api.declaration.result_schema import body_schema, is_download, result_schema
+from kvorum.core.error_codes import ErrorCode
 
 Schema = dict[str, Any]
 

@@ -11,13 +11,13 @@ from urllib.parse import quote
 
 from memory_store import MemoryStore
 
-from kvorum.access import AccessAuthority, Authentication, GeneratedPassword, Keys, PveRealm, Realms
-from kvorum.access.audit import AuditLog
-from kvorum.access.configured_realms import find_realm
-from kvorum.access.openid.provider import Providers
-from kvorum.access.second_factor import SecondFactor
-from kvorum.access.throttle import Throttle
-from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Work, plain
+from kvorum.api.access import AccessAuthority, Authentication, GeneratedPassword, Keys, PveRealm, Realms
+from kvorum.api.access.audit import AuditLog
+from kvorum.api.access.configured_realms import find_realm
+from kvorum.api.access.openid.provider import Providers
+from kvorum.api.access.second_factor import SecondFactor
+from kvorum.api.access.throttle import Throttle
+from kvorum.api.declaration import Caller, Identity, NoAudit, Pairs, Router, Services, Work, plain
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import ClusterLog, Member, Membership

@@ -31,10 +31,10 @@ import pytest
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 
-from kvorum.acme import http_challenge, providers
-from kvorum.acme.authority import new_key
 from kvorum.cluster.keys import certificates
-from kvorum.lab import rootfs
+from kvorum.devtools.lab import rootfs
+from kvorum.node.acme import http_challenge, providers
+from kvorum.node.acme.authority import new_key
 
 TERMS = "data:text/plain,Do%20what%20thou%20wilt"
 """pebble's terms of service."""

@@ -19,7 +19,7 @@ from typing import Any
 import jsonschema_rs
 
 Schema = dict[str, Any]
-DOCUMENT = Path(__file__).parents[2] / "src/kvorum/interface/openapi.json"
+DOCUMENT = Path(__file__).parents[2] / "src/kvorum/api/declaration/openapi.json"
 _BOOLEANS = {"0": False, "1": True}
 
 

@@ -14,7 +14,7 @@ from three_nodes import DEADLINE_S, ThreeNodes
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Extract, RawDisk
 from kvorum.core.ids import VolumeId
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.storage import Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.restic import own_password

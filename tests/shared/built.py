@@ -11,22 +11,22 @@ from unittest.mock import AsyncMock
 import pytest
 from command_lines import FACTS
 
-from kvorum.access import GeneratedPassword
+from kvorum.api.access import GeneratedPassword
+from kvorum.api.declaration import Peers, Services
 from kvorum.core.errors import Unreachable
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
-from kvorum.guests.gate import Participant
-from kvorum.interface import Peers, Services
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu.host_resources import PlainHostResources
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Participant
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.vm.machine.accelerator import Accelerator
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.server import pvedaemon
 from kvorum.server.activation import Components
 from kvorum.server.build import Daemon, build
 from kvorum.server.components import COMPONENTS
 from kvorum.server.machine import Machine
 from kvorum.store import Store
-from kvorum.vm.machine.accelerator import Accelerator
-from kvorum.vm.machine.commandline import NodeFacts
 
 S = TypeVar("S")
 PASSWORD = "root's password"

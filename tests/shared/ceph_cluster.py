@@ -22,7 +22,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from kvorum.lab import rootfs
+from kvorum.devtools.lab import rootfs
 from kvorum.storage.kinds.rbd import processes
 
 _CONF = """

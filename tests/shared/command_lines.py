@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from kvorum.guests.vm_config import VmConfig
-from kvorum.qemu.arguments import Link
-from kvorum.qemu.disks import Drive
-from kvorum.vm.machine.commandline import NodeFacts, Wiring, command_line, socket_names
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.qemu.arguments import Link
+from kvorum.guests.qemu.disks import Drive
+from kvorum.guests.vm.machine.commandline import NodeFacts, Wiring, command_line, socket_names
 
 FACTS = NodeFacts("qemu-system-x86_64", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0", "q35": "pc-q35-10.0"})
 

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.access import signing
+from kvorum.api.access import signing
 from kvorum.cluster.keys import certificates
 from kvorum.store import Operation, Write
 
@@ -48,7 +48,7 @@ def no_system_bus() -> Iterator[None]:
 @pytest.fixture(autouse=True, scope="session")
 def no_publishers() -> Iterator[None]:
     """Keeps a launch away from the publishers of the shipped images."""
-    from kvorum.operations.vm.images import catalogue
+    from kvorum.guests.operations.vm.images import catalogue
 
     text = catalogue.SHIPPED.read_text().replace("https://", "http://127.0.0.1:1/")
     with pytest.MonkeyPatch.context() as patch:

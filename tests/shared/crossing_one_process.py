@@ -18,12 +18,12 @@ from three_nodes import DEADLINE_S, NAMES, TIMING, ThreeNodes
 from typical_hardware import disk_options
 
 from kvorum.core.ids import VolumeId
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.vm.synchronous.server import ReplicaServer
 from kvorum.replication.records import failover
 from kvorum.storage import Storages
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.store import Rename
-from kvorum.vm.synchronous.server import ReplicaServer
 
 _FORMAT = logging.Formatter("%(asctime)s.%(msecs)03d %(message)s", "%T")
 Disks = Mapping[str, NodeDisks]

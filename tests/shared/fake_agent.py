@@ -11,7 +11,7 @@ from typing import Any
 
 from stream_server import ConnectionHandler, unix_server
 
-from kvorum.vm.machine.agent import AgentChannel
+from kvorum.guests.vm.machine.agent import AgentChannel
 
 Handler = Callable[[str, dict[str, Any]], Any]
 

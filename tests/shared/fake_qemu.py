@@ -10,10 +10,10 @@ from pathlib import Path
 from typing import Any
 
 from kvorum.core.guest_errors import QmpLost, QmpRefused
-from kvorum.guests.vm_config import VmConfig
-from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.qmp import Event, Subscription
-from kvorum.qemu.runtime import RunRecord
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.qmp import Event, Subscription
+from kvorum.guests.qemu.runtime import RunRecord
 
 
 class Qemu:

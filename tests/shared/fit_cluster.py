@@ -8,10 +8,11 @@ from pathlib import Path
 
 from memory_store import MemoryStore
 
-from kvorum.guests.fit import Offer
-from kvorum.guests.processor import Processor
-from kvorum.guests.registry import config_path
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.fit import Offer
+from kvorum.guests.model.processor import Processor
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.placement import offers
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.manager.crm import Transaction
 from kvorum.ha.manager.decisions import decide
@@ -21,7 +22,6 @@ from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, State, Status
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings import changes
 from kvorum.ha.status.reports import LRM, LrmReport, encode
-from kvorum.placement import offers
 from kvorum.replication.records import announcement, contents
 from kvorum.replication.records.contents import Announced
 from kvorum.store import MakeDirectory, Member, Membership

@@ -23,7 +23,7 @@ import psutil
 from three_nodes import ThreeNodes
 
 from kvorum.core.memo import MemoEach, TextMemo
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 
 _CONTAINERS = (dict, list, set, deque)
 _LRU_CACHE = type(functools.lru_cache(len))

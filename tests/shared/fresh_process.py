@@ -9,7 +9,7 @@ _PVEDAEMON = """
 import asyncio
 from pathlib import Path
 from built import daemon_in
-from kvorum.problems.runner import Runner
+from kvorum.monitoring.problems.runner import Runner
 from memory_store import MemoryStore
 
 async def run(root, files):

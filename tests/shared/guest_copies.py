@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from three_nodes import DEADLINE_S, Task, ThreeNodes
 
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.registry import config_path
 from kvorum.replication.jobs.runner import Runner
 from kvorum.store import Rename
 

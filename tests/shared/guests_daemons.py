@@ -12,10 +12,10 @@ import guests_world
 from built import add_participant, substitute
 from driven_clock import settle
 
+from kvorum.api.declaration import Caller, Identity, NoAudit, Peers, Router, Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.core.errors import Unreachable
-from kvorum.guests.gate import Operation, Participant
-from kvorum.interface import Caller, Identity, NoAudit, Peers, Router, Work
-from kvorum.tasks import TaskRunner
+from kvorum.guests.model.gate import Operation, Participant
 
 SMALL = "memory: 32\nvga: none\n"
 ROUTER = Router.generated()

@@ -17,27 +17,27 @@ from command_lines import FACTS
 from memory_store import MemoryStore, refuse_worker_threads
 from skips import require_qemu
 
+from kvorum.api.declaration import Peers
 from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
-from kvorum.interface import Peers
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.clone.clone import Clones
-from kvorum.operations.clone.template import Templates
-from kvorum.operations.migration.copies import Copies
-from kvorum.operations.migration.options import MigrationOptions
-from kvorum.operations.migration.request import Request
-from kvorum.operations.migration.source import Migration, Services
-from kvorum.operations.migration.target import Incoming
-from kvorum.operations.point_in_time import PointsInTime
-from kvorum.operations.snapshots.snapshots import Snapshots
-from kvorum.operations.vm.hibernate.hibernation import Hibernator
-from kvorum.operations.volumes.unfinished import Unfinished
-from kvorum.qemu import process
-from kvorum.qemu.host_resources import PlainHostResources
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.clone.clone import Clones
+from kvorum.guests.operations.clone.template import Templates
+from kvorum.guests.operations.migration.copies import Copies
+from kvorum.guests.operations.migration.options import MigrationOptions
+from kvorum.guests.operations.migration.request import Request
+from kvorum.guests.operations.migration.source import Migration, Services
+from kvorum.guests.operations.migration.target import Incoming
+from kvorum.guests.operations.point_in_time import PointsInTime
+from kvorum.guests.operations.snapshots.snapshots import Snapshots
+from kvorum.guests.operations.vm.hibernate.hibernation import Hibernator
+from kvorum.guests.operations.volumes.unfinished import Unfinished
+from kvorum.guests.qemu import process
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.vm.machine.capabilities import query_features
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.storage import Storages
 from kvorum.store import Change, Expect, File, Member, Membership, Operation, Revision, Store
-from kvorum.vm.machine.capabilities import query_features
-from kvorum.vm.machine.commandline import NodeFacts
 
 QEMU = os.environ.get("KVORUM_TEST_QEMU", "qemu-system-x86_64")
 """The QEMU program for the tests. KVORUM_TEST_QEMU selects another one."""

@@ -11,26 +11,26 @@ import pytest
 from memory_store import MemoryStore
 from stream_server import unix_server
 
+from kvorum.api.declaration import TaskLog
+from kvorum.api.tasks import TaskRunner
+from kvorum.api.tasks.archive import Archive
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
+from kvorum.core.systemd.descriptors import DescriptorStore
 from kvorum.ha.daemons import watchdog_devices
 from kvorum.ha.daemons.agent import GuestAgent
 from kvorum.ha.daemons.crm import Crm
+from kvorum.ha.daemons.followers import Followers
 from kvorum.ha.daemons.freezer import Pausable
 from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.daemons.link import SOCKET
 from kvorum.ha.daemons.lrm import Lrm, listening
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import State
-from kvorum.ha.requests.followers import Followers
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status.reports import Outage
-from kvorum.interface import TaskLog
 from kvorum.store import Write
-from kvorum.systemd.descriptors import DescriptorStore
-from kvorum.tasks import TaskRunner
-from kvorum.tasks.archive import Archive
 
 FAST = Timing(interval=0.05, lease=1.0, watchdog=1.0, margin=0.5, silence=0.3, qdevice=0.5)
 

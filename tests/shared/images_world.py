@@ -16,7 +16,7 @@ import pytest
 from guests_world import Lines, MemoryStore, Node
 from moments import around
 
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.vm_config import VmConfig
 
 FACTS: Any = None
 """A placeholder for the facts about the node's QEMU. They are not needed, because no guest is started."""

@@ -9,9 +9,9 @@ from typing import Any
 from guests_world import Lines, MemoryStore, Node
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity
 from kvorum.core.ids import VolumeId
-from kvorum.interface import Context, Identity
-from kvorum.operations.vm.methods import imports
+from kvorum.guests.operations.vm.methods import imports
 from kvorum.storage.methods import storages
 
 

@@ -10,7 +10,7 @@ from typing import Any
 from sync_world import JOB, World
 from three_nodes import ThreeNodes, until
 
-from kvorum.qemu.qmp import Monitor
+from kvorum.guests.qemu.qmp import Monitor
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage.images import operations, qcow2_snapshots
 

@@ -31,11 +31,11 @@ from three_nodes import ThreeNodes
 
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore_test import boot
-from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
+from kvorum.cluster.borrowed_votes import BorrowedVotes
 from kvorum.core import clock
 from kvorum.core.ids import VolumeId
 from kvorum.core.sandbox import Sandbox
-from kvorum.guests.registry import owners
+from kvorum.guests.model.registry import owners
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.freshness_reader import ERRORS_KEY
 from kvorum.storage import Storages

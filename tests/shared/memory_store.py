@@ -16,8 +16,8 @@ from msgspec.structs import replace
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum
 from kvorum.core.reconciler import Signal
 from kvorum.store.api import Change, Expect, File, Member, Membership, Operation, Store, check_value
-from kvorum.store.ipc.messages import Revision
 from kvorum.store.names import check_lease
+from kvorum.store.revision import Revision
 from kvorum.store.tree import Tree
 
 

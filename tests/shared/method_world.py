@@ -10,8 +10,8 @@ from typing import Any
 from guests_world import Lines, MemoryStore, Node
 from stand_ins import Everything
 
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Context, Identity, Work
+from kvorum.api.declaration import Context, Identity, Work
+from kvorum.guests.model.vm_config import VmConfig
 
 CONF = "nodes/n1/qemu-server/100.conf"
 FACTS: Any = None

@@ -20,13 +20,13 @@ from built import daemon_in
 from memory_store import MemoryStore
 from prometheus_client.parser import text_string_to_metric_families
 
-from kvorum.guests.status.statistics import KEY as GUESTS
-from kvorum.guests.status.statistics import GuestRecord
-from kvorum.interface import Identity, plain, to_json
-from kvorum.metrics.exporter import Exporter
+from kvorum.api.declaration import Identity, plain, to_json
+from kvorum.guests.model.status.statistics import KEY as GUESTS
+from kvorum.guests.model.status.statistics import GuestRecord
+from kvorum.monitoring.metrics.exporter import Exporter
+from kvorum.monitoring.problems import report
 from kvorum.node import record
 from kvorum.node.record import NodeRecord
-from kvorum.problems import report
 from kvorum.storage.statistics import KEY as STORAGES
 from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Member, Membership

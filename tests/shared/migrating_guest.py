@@ -7,7 +7,7 @@ import asyncio
 from guests_world import World
 from typical_hardware import CONTROLLER, disk_options
 
-from kvorum.operations.migration.departure import until_gone
+from kvorum.guests.operations.migration.departure import until_gone
 
 
 async def create(world: World, storage: str = "shared", extra: str = "") -> None:

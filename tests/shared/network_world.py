@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from ipaddress import ip_interface
 
-from kvorum.network.kernel import Address, Link
-from kvorum.network.steps import Running
-from kvorum.network.tools import Tools
+from kvorum.host_network.kernel import Address, Link
+from kvorum.host_network.steps import Running
+from kvorum.host_network.tools import Tools
 
 MAC = "52:54:00:00:00:02"
 HEAD = """\

@@ -17,12 +17,12 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.blocks import storage_daemon
-from kvorum.lab.cache import cache_dir, hold
-from kvorum.lab.guest.packages import Apt, FetchFailed
-from kvorum.lab.guest.tools import unpacked_command
-from kvorum.lab.rootfs import SUITE
-from kvorum.vm.synchronous.graph import MIN_QEMU
+from kvorum.devtools.lab.cache import cache_dir, hold
+from kvorum.devtools.lab.guest.packages import Apt, FetchFailed
+from kvorum.devtools.lab.guest.tools import unpacked_command
+from kvorum.devtools.lab.rootfs import SUITE
+from kvorum.guests.vm.synchronous.graph import MIN_QEMU
+from kvorum.storage.blocks import storage_daemon
 
 _FOLDER = "node-qemu"
 _BACKPORTS = f"{SUITE}-backports"

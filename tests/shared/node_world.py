@@ -7,11 +7,11 @@ from pathlib import Path
 
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import Context, Identity, Services
 from kvorum.core.host_files import HostFiles
-from kvorum.interface import Context, Identity, Services
-from kvorum.network.apply import NetworkChange
-from kvorum.network.host import NetworkHost
-from kvorum.network.rollback import Reachability
+from kvorum.host_network.apply import NetworkChange
+from kvorum.host_network.host import NetworkHost
+from kvorum.host_network.rollback import Reachability
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store.cluster_files import ClusterFiles
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from pathlib import Path
 
-from kvorum.moving import before_move
+from kvorum.workflows.pve_import import before_move
 
 PASSWORD, TOKEN = "Hello world!", "6f1b1c1e-7c0a-4a36-9f0e-0123456789ab"
 SHA256 = "$5$saltstring$5B8vYYiY.CVt1RlTTf8KbXBH3hsxY/GNooZaBBGWEc5"

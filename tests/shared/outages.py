@@ -28,12 +28,12 @@ from three_nodes import Node, ThreeNodes, running_cluster, until
 
 from kvorum.core.errors import Unreachable
 from kvorum.core.guest_errors import AgentAbsent
-from kvorum.guests.gate import Gate
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.qmp import DEADLINE_S, Monitor
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Gate
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.qmp import DEADLINE_S, Monitor
+from kvorum.guests.vm.machine.agent import AgentChannel
 from kvorum.store import Change, Expect, Membership, Operation
-from kvorum.vm.machine.agent import AgentChannel
 
 PAUSE = "paused by HA since 10:15:07, because n1 has no majority"
 

@@ -2,7 +2,7 @@
 
 from typing import cast
 
-from kvorum.keep.permit import Permit, Thing
+from kvorum.core.keep.permit import Permit, Thing
 
 
 class _Anything:

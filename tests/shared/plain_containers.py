@@ -19,12 +19,12 @@ from container_files import make_tree
 from image_servers import entry, oci_archive, tar_of
 from three_nodes import ThreeNodes
 
-from kvorum.container.volumes import ContainerVolumes, Mounted, model
-from kvorum.container.volumes.model import Purpose
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.lifecycle import next_start
-from kvorum.lifecycle.container_runner import ContainerRunner
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.container.volumes import ContainerVolumes, Mounted, model
+from kvorum.guests.container.volumes.model import Purpose
+from kvorum.guests.lifecycle import next_start
+from kvorum.guests.lifecycle.container_runner import ContainerRunner
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.container_config import ContainerConfig
 
 needs_mounts = pytest.mark.skipif(
     os.geteuid() != 0 or not Path("/dev/loop-control").exists() or not shutil.which("nbdfuse"),

@@ -9,13 +9,13 @@ import msgspec
 from memory_store import MemoryStore
 
 import kvorum
-from kvorum.access import AccessAuthority
+from kvorum.api.access import AccessAuthority
+from kvorum.api.declaration import Context, Identity, Services
+from kvorum.api.declaration.encode import plain
 from kvorum.core.features import NODE_RECORD_KEY, Advertised, own_advertised
 from kvorum.core.problems import Problem
-from kvorum.interface import Context, Identity, Services
-from kvorum.interface.encode import plain
-from kvorum.problems import report
-from kvorum.problems.methods import ProblemFilter, list_problems
+from kvorum.monitoring.problems import report
+from kvorum.monitoring.problems.methods import ProblemFilter, list_problems
 from kvorum.store import Member, Membership
 
 USERS = """user:anna@pve:1:0::::::

@@ -20,7 +20,7 @@ from aiohttp import web
 from aiohttp.test_utils import TestServer
 from image_servers import Signer
 
-from kvorum.operations.vm.images import catalogue
+from kvorum.guests.operations.vm.images import catalogue
 
 DEBIAN = "cloud.debian.org/images/cloud/trixie/latest/debian-13-genericcloud-amd64.qcow2"
 UBUNTU = "cloud-images.ubuntu.com/releases/noble/release/ubuntu-24.04-server-cloudimg-amd64.img"

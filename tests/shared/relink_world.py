@@ -6,12 +6,12 @@ from collections.abc import Mapping, Sequence
 
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import Peers
 from kvorum.cluster.links.changer import Relinker
 from kvorum.core.errors import Unreachable
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.interface import Peers
 from kvorum.store import Expect, Member, Membership, Operation, Store
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 NODES = ("n1", "n2", "n3")
 

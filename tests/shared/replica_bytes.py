@@ -8,7 +8,7 @@ from pathlib import Path
 from three_nodes import ThreeNodes
 
 from kvorum.core.ids import VolumeId
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.records.freshness import Freshness
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.records.replica import Point, Replica

@@ -11,10 +11,10 @@ from guests_world import Lines, World
 from typical_hardware import CONTROLLER, disk_options
 
 import kvorum
+from kvorum.api.declaration import Peers, plain, to_json
 from kvorum.core.errors import Unreachable
 from kvorum.core.features import own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
-from kvorum.interface import Peers, plain, to_json
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.methods.receiving import point_rows

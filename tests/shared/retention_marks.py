@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 
-from kvorum.backup.places.model import Place, copies_of
-from kvorum.keep.backups import of_command
+from kvorum.backup.place import Place, copies_of
+from kvorum.core.keep.backups import of_command
 from kvorum.storage import Volume
 
 

@@ -7,11 +7,21 @@ from dataclasses import dataclass, field
 
 from kvorum.cluster.quorum import Device, Shape, Voter
 from kvorum.cluster.quorum.shape import holds_without
-from kvorum.rolling import control
-from kvorum.rolling.facts import Cluster, GuestReport, Ha, HaGuest, NodeReport, Packages
-from kvorum.rolling.plan import Plan, make_plan
-from kvorum.rolling.record import Action, Options, Order, Reboot, Record, Result, State, decode, encode
-from kvorum.rolling.steps import Outcome, step
+from kvorum.workflows.rolling_update import control
+from kvorum.workflows.rolling_update.facts import Cluster, GuestReport, Ha, HaGuest, NodeReport, Packages
+from kvorum.workflows.rolling_update.plan import Plan, make_plan
+from kvorum.workflows.rolling_update.record import (
+    Action,
+    Options,
+    Order,
+    Reboot,
+    Record,
+    Result,
+    State,
+    decode,
+    encode,
+)
+from kvorum.workflows.rolling_update.steps import Outcome, step
 
 GIB = 1 << 30
 TICK_S = 2

@@ -10,15 +10,15 @@ from guests_world import Lines, Node, World
 from images_world import image_io
 from typical_hardware import CONTROLLER, disk_options
 
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.restore.restore import Restores
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
 from kvorum.backup.vzdump.notice import Result
-from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.restoring import RestoreOptions
 
 MIB = 1 << 20
 

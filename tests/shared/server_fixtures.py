@@ -15,12 +15,8 @@ from built import only_tasks_in_pvedaemon
 from memory_store import MemoryStore
 from pydantic import Field
 
-from kvorum.access import Authentication, GeneratedPassword
-from kvorum.cluster.keys.certificates import make_rsa
-from kvorum.cluster.keys.node_files import ensure_node_files
-from kvorum.core.errors import Conflict, HandledBy, PermissionDenied
-from kvorum.core.paths import Paths
-from kvorum.interface import (
+from kvorum.api.access import Authentication, GeneratedPassword
+from kvorum.api.declaration import (
     Anyone,
     Boolean,
     Context,
@@ -46,6 +42,10 @@ from kvorum.interface import (
     Where,
     Work,
 )
+from kvorum.cluster.keys.certificates import make_rsa
+from kvorum.cluster.keys.node_files import ensure_node_files
+from kvorum.core.errors import Conflict, HandledBy, PermissionDenied
+from kvorum.core.paths import Paths
 from kvorum.server import pvedaemon, pveproxy
 from kvorum.server.page import BuiltPage
 from kvorum.store import Member, Membership, Store

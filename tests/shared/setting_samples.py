@@ -1,6 +1,6 @@
 """A sample value for each setting of a guest, and the privilege that the setting needs."""
 
-from kvorum.guests.vm_config import options
+from kvorum.guests.model.vm_config import options
 
 ROOT = "root"
 DISK, DISC, IMAGE = "VM.Config.Disk", "VM.Config.CDROM", "local:100/vm-100-disk-1.raw"

@@ -14,9 +14,8 @@ from unittest.mock import AsyncMock
 import msgspec
 from three_nodes import ThreeNodes, until
 
+from kvorum.api.declaration import Work
 from kvorum.core import clock
-from kvorum.corosync import Configuration
-from kvorum.interface import Work
 from kvorum.node import wake
 from kvorum.node.node_config import WakeRequest
 from kvorum.node.services import ServiceControl
@@ -26,6 +25,7 @@ from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
 from kvorum.store import Edit, absences
+from kvorum.store.corosync import Configuration
 
 MAC = "02:00:5e:00:53:02"
 STEP_S = 10.0

@@ -12,9 +12,9 @@ import fake_subvolumes
 import fake_zfs
 from three_nodes import Task, ThreeNodes, until
 
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.registry import config_path
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.registry import config_path
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.transfer.target import Receiver

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from kvorum.interface import Identity
+from kvorum.api.declaration import Identity
 
 
 class Everything:

@@ -8,8 +8,8 @@ from pathlib import Path
 from file_server import FileServer
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import Caller, Identity, NoAudit, NoTasks, Router, Services
 from kvorum.core.paths import Paths
-from kvorum.interface import Caller, Identity, NoAudit, NoTasks, Router, Services
 from kvorum.storage import Storages
 from kvorum.storage.mounts import Mounts
 

@@ -8,8 +8,8 @@ from pathlib import Path
 from memory_store import MemoryStore
 from stand_ins import Lines
 
+from kvorum.api.declaration import Caller, Identity, NoAudit, Pairs, Router, Services, Upload, Work
 from kvorum.core.paths import Paths
-from kvorum.interface import Caller, Identity, NoAudit, Pairs, Router, Services, Upload, Work
 from kvorum.storage import Storages
 from kvorum.storage.half_made import IncompleteVolumes
 

@@ -19,11 +19,12 @@ from guests_world import qemu_facts
 from three_nodes import DEADLINE_S, Node, ThreeNodes, running_cluster, until
 from write_witness import Witness
 
+from kvorum.api.declaration import Identity
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import NoQuorum
 from kvorum.core.ids import VolumeId
-from kvorum.interface import Identity
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.vm.synchronous.server import ReplicaServer
 from kvorum.replication.records import primary
 from kvorum.replication.records.freshness import Freshness
 from kvorum.replication.records.freshness_reader import FreshnessReader
@@ -31,7 +32,6 @@ from kvorum.replication.records.record import Record
 from kvorum.replication.records.replica import Replica
 from kvorum.replication.records.reports import SyncState
 from kvorum.replication.transfer.target import Receiver
-from kvorum.vm.synchronous.server import ReplicaServer
 
 JOB = "100-0"
 KEYS = ("scsi0", "scsi1")

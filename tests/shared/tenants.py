@@ -9,7 +9,7 @@ from command_lines import FACTS
 from generators.declarations import all_methods
 from guests_world import MemoryStore, Node
 
-from kvorum.interface import Context, Identity
+from kvorum.api.declaration import Context, Identity
 
 MINE, THEIRS, TEMPLATE = 100, 200, 300
 

@@ -45,8 +45,9 @@ from stream_server import unix_server
 from typical_hardware import disk_options, typical
 
 import kvorum
-from kvorum.container.volumes import mounts
-from kvorum.container.volumes.model import Record
+from kvorum.api.declaration import Identity, Page, Peers, plain, to_json
+from kvorum.api.declaration.router import Trait
+from kvorum.api.tasks import TaskRunner
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import DeadlineExceeded, HandledBy, KvorumError, NoQuorum, Unreachable
 from kvorum.core.features import (
@@ -57,10 +58,14 @@ from kvorum.core.features import (
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.guests.registry import missing_folders, owners
-from kvorum.guests.vm_config import VmConfig
+from kvorum.core.systemd.descriptors import DescriptorStore
+from kvorum.guests.container.volumes import mounts
+from kvorum.guests.container.volumes.model import Record
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.registry import missing_folders, owners
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.qemu.process import start_time
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.ha.daemons import agent, watchdog_devices
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.link import SOCKET
@@ -70,15 +75,10 @@ from kvorum.ha.manager.sentences import sentence
 from kvorum.ha.model import sid_in
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
-from kvorum.interface import Identity, Page, Peers, plain, to_json
-from kvorum.interface.router import Trait
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu.process import start_time
 from kvorum.server.peers import form_fields
 from kvorum.store import Expect, File, Member, Membership, Operation, Write
-from kvorum.systemd.descriptors import DescriptorStore
-from kvorum.tasks import TaskRunner
-from kvorum.vm.machine.commandline import NodeFacts
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 log = logging.getLogger(__name__)
 S = TypeVar("S")

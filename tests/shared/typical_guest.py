@@ -35,7 +35,7 @@ from three_nodes import ThreeNodes
 
 from kvorum.core.guest_errors import AgentAbsent
 from kvorum.core.ids import VolumeId
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.records.config import jobs
 from kvorum.replication.transfer.target import Receiver
 

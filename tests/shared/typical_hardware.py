@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Mapping
 
-from kvorum.vm.machine.commandline import NodeFacts
+from kvorum.guests.vm.machine.commandline import NodeFacts
 
 CONTROLLER = "virtio-scsi-single"
 DISK_OPTIONS = "discard=on,iothread=1"

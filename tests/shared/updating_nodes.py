@@ -9,11 +9,11 @@ from dataclasses import dataclass, field
 from dummy_packages import PrivateSystem, Repository
 from three_nodes import NAMES, ThreeNodes, until
 
-from kvorum.lifecycle.host_boot import HostGuests
+from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.node.services import ServiceControl
-from kvorum.rolling import driver, stored
-from kvorum.rolling.local import Host, LocalNode
-from kvorum.rolling.record import State
+from kvorum.workflows.rolling_update import driver, stored
+from kvorum.workflows.rolling_update.local import Host, LocalNode
+from kvorum.workflows.rolling_update.record import State
 
 PATH = "/kvorum/cluster/update"
 NEEDS_REBOOT = 'touch "$DPKG_ROOT/run/reboot-required"'

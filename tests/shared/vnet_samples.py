@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kvorum.network.vnets import config, model
-from kvorum.network.vnets.config import Kind
+from kvorum.host_network.vnets import config, model
+from kvorum.host_network.vnets.config import Kind
 
 ZONES = (
     "vxlan: lab\n\tkvorum-private 1\n\nsimple: nat\n\tdhcp dnsmasq\n\tipam pve\n\nvlan: lan\n\tbridge vmbr0\n"

@@ -9,7 +9,7 @@ from three_nodes import Task, ThreeNodes
 
 from kvorum.cli.timeline import plan_text
 from kvorum.core import stopwatches
-from kvorum.operations.snapshots.undo import Expiry
+from kvorum.guests.operations.snapshots.undo import Expiry
 
 
 async def entries(nodes: ThreeNodes, vmid: int = 100, **wanted: object) -> list[Any]:

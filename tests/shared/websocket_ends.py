@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from kvorum.lifecycle.vm.console.rfb import ByteStream
+from kvorum.guests.lifecycle.vm.console.rfb import ByteStream
 
 
 class Ends:

@@ -1,6 +1,6 @@
 """The kinds of clusters in which the simulations of HA run."""
 
-from kvorum.ha.simulate.walk import Shape
+from kvorum.devtools.ha_simulator.walk import Shape
 
 THREE, FIVE, DEVICE = Shape(), Shape(nodes=5, guests=6), Shape(nodes=2, device=True)
 AGENTS, AGENTS_AND_DEVICE = Shape(agents=True), Shape(nodes=2, device=True, agents=True)

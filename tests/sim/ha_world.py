@@ -10,8 +10,8 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from kvorum.ha.simulate import scenario
-from kvorum.ha.simulate.cluster import Cluster
+from kvorum.devtools.ha_simulator import scenario
+from kvorum.devtools.ha_simulator.cluster import Cluster
 
 PAUSE: list[str] = []
 _WORDS: Mapping[str, tuple[str, tuple[str, ...]]] = {

@@ -12,13 +12,13 @@ from typing import Any
 import pytest
 from ha_shapes import AGENTS, DEVICE, FAST, FIVE, THREE
 
+from kvorum.devtools.ha_simulator import host
+from kvorum.devtools.ha_simulator.walk import Shape, Violation, World
 from kvorum.ha.fencing.ballots import Ballot, Ballots
 from kvorum.ha.fencing.fencer import Judge
 from kvorum.ha.fencing.liveness import Liveness
 from kvorum.ha.manager import crm
 from kvorum.ha.manager.orders import MaintenanceOrder
-from kvorum.ha.simulate import host
-from kvorum.ha.simulate.walk import Shape, Violation, World
 
 Patch = pytest.MonkeyPatch
 
@@ -57,7 +57,7 @@ def test_a_node_keeps_its_lease_while_a_returning_node_has_no_agent_yet(
 
 
 def test_a_fence_agent_saves_the_wait_for_the_watchdog(monkeypatch: Patch) -> None:
-    monkeypatch.setattr("kvorum.ha.simulate.walk.AGENT_FAILS", 0)
+    monkeypatch.setattr("kvorum.devtools.ha_simulator.walk.AGENT_FAILS", 0)
     world = healthy_world(AGENTS)
     dead = world.hosts["n2"]
     guests = set(dead.running)

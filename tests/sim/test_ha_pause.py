@@ -12,6 +12,9 @@ import pytest
 from depth import SOAK
 from ha_shapes import DEVICE, FAST, PAUSES, PAUSES_AND_DEVICE, PAUSES_AND_REPLICAS, THREE
 
+from kvorum.devtools.ha_simulator import faults, host
+from kvorum.devtools.ha_simulator.pause import Pause
+from kvorum.devtools.ha_simulator.walk import Shape, Violation, World
 from kvorum.ha.agent import Leaving, Policy
 from kvorum.ha.fencing import pause
 from kvorum.ha.fencing.detour import Detour
@@ -19,9 +22,6 @@ from kvorum.ha.fencing.pause import Fate
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.orders import OffOrder
 from kvorum.ha.model import State
-from kvorum.ha.simulate import faults, host
-from kvorum.ha.simulate.pause import Pause
-from kvorum.ha.simulate.walk import Shape, Violation, World
 
 Patch = pytest.MonkeyPatch
 SEEDS = int(os.environ.get("KVORUM_SEEDS", "300" if SOAK else "4"))

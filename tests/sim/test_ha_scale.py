@@ -8,12 +8,12 @@ from functools import partial
 
 import pytest
 
-from kvorum.corosync.configuration import TOKEN_COEFFICIENT_MS, TOKEN_MS
+from kvorum.devtools.ha_simulator import faults, host
+from kvorum.devtools.ha_simulator.walk import Shape, Violation, World
 from kvorum.ha.agent import Leaving, Policy
 from kvorum.ha.daemons import wire
 from kvorum.ha.fencing.detour import Detour
-from kvorum.ha.simulate import faults, host
-from kvorum.ha.simulate.walk import Shape, Violation, World
+from kvorum.store.corosync.configuration import TOKEN_COEFFICIENT_MS, TOKEN_MS
 
 UNFRAGMENTED_BYTES = 1500 - 28 - 28
 """An Ethernet frame's payload without the headers of IPv4 and UDP, and without the nonce and the tag."""

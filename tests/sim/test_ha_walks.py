@@ -38,10 +38,10 @@ from ha_shapes import (
     WATCHDOGS_AND_DEVICE,
 )
 
+from kvorum.devtools.ha_simulator.faults import walk
+from kvorum.devtools.ha_simulator.host import Exit
+from kvorum.devtools.ha_simulator.walk import Shape, World
 from kvorum.ha.agent import Leaving, Policy
-from kvorum.ha.simulate.faults import walk
-from kvorum.ha.simulate.host import Exit
-from kvorum.ha.simulate.walk import Shape, World
 
 SEEDS = int(os.environ.get("KVORUM_SEEDS", "2000" if SOAK else "120"))
 SECONDS = 600 if SOAK else 160

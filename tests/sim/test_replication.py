@@ -20,7 +20,7 @@ import pytest
 from depth import SOAK
 
 from kvorum.core import durable
-from kvorum.keep.permit import Permit, Thing
+from kvorum.core.keep.permit import Permit, Thing
 from kvorum.replication.records.indexes import Indexes
 from kvorum.replication.records.replica import Point, Replica, Send, send_mode
 from kvorum.replication.records.retention import Retention

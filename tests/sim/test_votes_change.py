@@ -27,8 +27,8 @@ from kvorum.cluster.config.rollback import (
     decide,
     prepare_rollback,
 )
-from kvorum.corosync import Configuration, ConfiguredNode, judge
-from kvorum.corosync.configuration import new_cluster
+from kvorum.store.corosync import Configuration, ConfiguredNode, judge
+from kvorum.store.corosync.configuration import new_cluster
 
 CHANGES = [
     ((1, 1), (2, 1)),

@@ -8,8 +8,8 @@ from three_nodes import ThreeNodes, until
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.protection import guests
 from kvorum.core.errors import KvorumError
-from kvorum.guests.status import checks
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.model.status import checks
+from kvorum.guests.model.status.statistics import read_records
 from kvorum.store import Rename
 
 LOCATE = "/kvorum/cluster/locate"

@@ -9,8 +9,8 @@ import pytest
 from three_nodes import TaskFailed, ThreeNodes
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.protection.problems import find_problems
-from kvorum.protection.verdict_reader import Verdicts
+from kvorum.monitoring.verdict.problems import find_problems
+from kvorum.monitoring.verdict.verdict_reader import Verdicts
 
 RUN = "/kvorum/backup-jobs/night/run"
 

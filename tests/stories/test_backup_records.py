@@ -21,11 +21,11 @@ from kvorum.backup.jobs import overdue
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump import targets
 from kvorum.core.errors import KvorumError
-from kvorum.protection import backup_lists, unpruned
-from kvorum.settings import record, saving, shelves
+from kvorum.monitoring.verdict import backup_lists, unpruned
 from kvorum.storage import Storages, backup_news, pins
 from kvorum.store import edit_files, rescue_marker
-from kvorum.upgrade import backup_heirs
+from kvorum.workflows.config_backup import record, saving, shelves
+from kvorum.workflows.upgrade import backup_heirs
 
 DAY = 86_400
 

@@ -7,10 +7,10 @@ import re
 
 from three_nodes import DEADLINE_S, Task, ThreeNodes
 
+from kvorum.api.tasks.follow import LogLine
+from kvorum.api.tasks.runner import TaskRunner
 from kvorum.cli.screen import BriefScreen
 from kvorum.core.task_lines import Mark
-from kvorum.tasks.follow import LogLine
-from kvorum.tasks.runner import TaskRunner
 
 
 async def shown(cluster: ThreeNodes, task: Task) -> list[str]:

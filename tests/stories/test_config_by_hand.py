@@ -9,8 +9,8 @@ import pytest
 from three_nodes import Task, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import disk_ids
-from kvorum.guests.registry import config_path
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.registry import config_path
 from kvorum.replication.copies import promotion as switch
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.jobs.runner import Runner

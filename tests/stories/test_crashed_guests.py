@@ -8,8 +8,8 @@ import signal
 from chat_services import chat_services
 from three_nodes import ThreeNodes, until
 
-from kvorum.guests.status.statistics import read_records
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.status.statistics import read_records
 
 
 async def kill(cluster: ThreeNodes, vmid: int) -> None:

@@ -7,8 +7,8 @@ import asyncio
 import pytest
 from three_nodes import ThreeNodes, until
 
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration.transfer import MemoryTransfer
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.migration.transfer import MemoryTransfer
 
 
 async def monitor_says(cluster: ThreeNodes, command: str) -> object:

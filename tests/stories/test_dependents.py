@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from three_nodes import ThreeNodes
 
+from kvorum.api.declaration import Identity
 from kvorum.core.dependents import SubjectType
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.ids import VolumeId
-from kvorum.interface import Identity
 from kvorum.node import edited_files
 from kvorum.storage import Storages
 from kvorum.store.file_checks import FileChecks

@@ -36,6 +36,11 @@ async def test_a_failover_runs_only_code_that_fresh_daemons_have_loaded(
     finally:
         sys.settrace(before)
     assert "kvorum.replication.copies.promotion" in used
-    others = ("container.running", "container.inside.setup", "firewall.loader", "notifications.webhook")
+    others = (
+        "guests.container.running",
+        "guests.container.inside.setup",
+        "network.firewall.loader",
+        "notifications.webhook",
+    )
     needed = {name for name in used if name.startswith("kvorum.")} | {f"kvorum.{name}" for name in others}
     assert needed - loaded == set()

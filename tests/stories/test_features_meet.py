@@ -6,8 +6,8 @@ import pytest
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied, Unreachable
+from kvorum.guests.placement import offers
 from kvorum.ha.settings.changes import read_status
-from kvorum.placement import offers
 
 LOCAL = "local:0.01,format=qcow2"
 

@@ -18,12 +18,12 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.backup.restore_test import boot, runner
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guest_checks import methods, probes, trial
-from kvorum.guest_checks.file_systems import FileSystems
-from kvorum.guests import checks
-from kvorum.guests.status import checks as statuses
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.protection import wording
+from kvorum.guests.checks import methods, probes, trial
+from kvorum.guests.checks.file_systems import FileSystems
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import checks
+from kvorum.guests.model.status import checks as statuses
+from kvorum.monitoring.verdict import wording
 
 COMMAND, SECRET = "ready --password 'top secret'", "top secret"
 

@@ -10,13 +10,13 @@ import pytest
 from driven_clock import hurry
 from three_nodes import TaskFailed, ThreeNodes, until
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import KvorumError
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.registry import config_path
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import reports
-from kvorum.interface import Identity
 from kvorum.replication.records import freshness
 from kvorum.server.peers import form_fields
 from kvorum.store import ClusterLog

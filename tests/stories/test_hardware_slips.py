@@ -7,9 +7,9 @@ import pytest
 from stories.test_dependents import DISK, ISO, VM, add_iso
 from three_nodes import TaskFailed, ThreeNodes
 
+from kvorum.api.declaration import Identity
 from kvorum.core import node_memory
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Identity
 from kvorum.storage.model import Capabilities
 from kvorum.store import Edit
 

@@ -5,12 +5,12 @@ from __future__ import annotations
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.guest_types import GuestType
-from kvorum.firewall.stored import filters_node
-from kvorum.guests.fit import Code
+from kvorum.guests.model.fit import Code
+from kvorum.guests.placement import offers
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
+from kvorum.network.firewall.stored import filters_node
 from kvorum.node.setup import survey
-from kvorum.placement import offers
 
 
 async def test_the_other_nodes_tell_whether_they_have_a_containers_device(three_nodes: ThreeNodes) -> None:

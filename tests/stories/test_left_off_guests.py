@@ -4,12 +4,12 @@ from __future__ import annotations
 
 from three_nodes import ThreeNodes, until
 
-from kvorum.lifecycle import left_off
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle import left_off
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.monitoring.problems import report, returns
+from kvorum.monitoring.problems.causes import Cause, by_cause
+from kvorum.monitoring.problems.findings import listed, surroundings
 from kvorum.notifications import wording
-from kvorum.problems import report, returns
-from kvorum.problems.causes import Cause, by_cause
-from kvorum.problems.findings import listed, surroundings
 
 
 def causes(cluster: ThreeNodes) -> list[Cause]:

@@ -10,7 +10,7 @@ from three_nodes import ThreeNodes
 
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.worker.jobs import Progress
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 
 
 async def test_a_migrations_downtime_is_a_field_also_under_ha_and_after_a_restart(

@@ -17,9 +17,9 @@ from released import archive
 from released.opened import RELEASES, Upgraded, stored, unpack, upgraded
 from three_nodes import until
 
-from kvorum.access import Authentication, Credentials
+from kvorum.api.access import Authentication, Credentials
 from kvorum.core.errors import AuthenticationError
-from kvorum.settings import keys
+from kvorum.workflows.config_backup import keys
 
 pytestmark = pytest.mark.parametrize("release", RELEASES)
 

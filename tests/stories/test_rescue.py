@@ -11,17 +11,17 @@ from guest_copies import LOCAL, cloned, copies, replicated
 from msgspec.structs import replace
 from three_nodes import TaskFailed, ThreeNodes, until
 
+from kvorum.cluster.borrowed_votes import BorrowedVotes
 from kvorum.cluster.methods import adoption
+from kvorum.cluster.status.current import stored_shape
 from kvorum.cluster.votes import set_aside_files
-from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
-from kvorum.cluster.votes.current import stored_shape
 from kvorum.core.errors import KvorumError
-from kvorum.guests.registry import config_path
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.registry import config_path
 from kvorum.ha.daemons.guest_pause import GuestPause
+from kvorum.ha.problems import rescue_problems
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import failures
-from kvorum.ha.status.problems import rescue_problems
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.store import Change, Delete, File, set_aside
 
 ADOPT = "/kvorum/cluster/adopt"

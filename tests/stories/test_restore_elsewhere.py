@@ -15,8 +15,8 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.backup.restore import remote
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.operations import beside
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.operations import beside
+from kvorum.guests.operations.restoring import RestoreOptions
 from kvorum.storage import identities
 
 

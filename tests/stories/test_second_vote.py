@@ -9,15 +9,15 @@ import pytest
 from sleeping_nodes import MAC, Home
 from three_nodes import TaskFailed, ThreeNodes
 
+from kvorum.api.declaration import Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.cluster.methods import qdevice
 from kvorum.cluster.qdevice.changer import Changer
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.corosync import Configuration
-from kvorum.interface import Work
 from kvorum.node import node_config
 from kvorum.node.sleep.alarms import Alarms, Armed
 from kvorum.store import Edit
-from kvorum.tasks import TaskRunner
+from kvorum.store.corosync import Configuration
 
 SLEEP = "/kvorum/nodes/n2/sleep"
 QUIET = {"wake": "03:00", "test": 0, "second-vote": 1}

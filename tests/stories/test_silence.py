@@ -13,12 +13,12 @@ from three_nodes import ThreeNodes
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.monitoring.problems import report
+from kvorum.monitoring.problems.findings import open_errors
+from kvorum.monitoring.verdict import gap_record
+from kvorum.monitoring.verdict.gaps import Gaps
 from kvorum.notifications import heartbeat
 from kvorum.notifications.senders import Senders
-from kvorum.problems import report
-from kvorum.problems.findings import open_errors
-from kvorum.protection import gap_record
-from kvorum.protection.gaps import Gaps
 from kvorum.store import Edit
 
 PATH, TOKEN = "/kvorum/cluster/notifications/heartbeat", "Xk3vB9qLm2"  # as short as Uptime Kuma's older ones

@@ -10,18 +10,18 @@ from guest_copies import LOCAL, power
 from three_nodes import TaskFailed, ThreeNodes, until
 from way_back import go_back, undo
 
+from kvorum.api.declaration import Identity
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.failures import CommandFailure
 from kvorum.cli.output.timeline import listing
 from kvorum.cli.timeline import plan
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.interface import Identity
-from kvorum.lifecycle import power as lifecycle
+from kvorum.guests.lifecycle import power as lifecycle
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.storage import Storages
 from kvorum.storage.kinds.directory import attributes
 from kvorum.storage.model import StorageStatus
-from kvorum.timeline import reader
+from kvorum.workflows.timeline import reader
 
 PATH = "/kvorum/guests/100/timeline"
 

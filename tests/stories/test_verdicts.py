@@ -11,8 +11,8 @@ from three_nodes import NAMES, ThreeNodes
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.protection import listing
 from kvorum.core.errors import ParameterError, PermissionDenied
-from kvorum.protection import backup_lister
-from kvorum.protection.backup_lists import lister_of
+from kvorum.monitoring.verdict import backup_lister
+from kvorum.monitoring.verdict.backup_lists import lister_of
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 PATH = "/kvorum/cluster/protection"

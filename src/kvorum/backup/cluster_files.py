@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+from kvorum.api.tasks import scheduler
+from kvorum.backup import job_checks as checks
 from kvorum.backup.guest_jobs import GUEST_JOBS, without
-from kvorum.backup.jobs import checks, overdue, owners
-from kvorum.backup.vzdump.options import AUTO
+from kvorum.backup.jobs import overdue, owners
+from kvorum.backup.options import AUTO
 from kvorum.core import plain_text
 from kvorum.store.cluster_files import ClusterFile, Listed, NodeOptions, RemovedGuest, change_sections
-from kvorum.tasks import scheduler
 
 _LISTS = ("/cluster/backup", "/cluster/jobs/realm-sync", "/kvorum/snapshot-jobs")
 _NODE = NodeOptions(

@@ -1,9 +1,9 @@
-"""Defines how a backup job reaches ``kvorum.settings``, which backs up the cluster's settings."""
+"""Defines how a backup job reaches the backup of the cluster's settings (``workflows.config_backup``)."""
 
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 
-from kvorum.backup.places.model import Place
+from kvorum.backup.place import Place
 from kvorum.core.recovery import Log
 
 

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 
-from kvorum.access.files import user_cfg
+from kvorum.api.access.files import user_cfg
+from kvorum.api.declaration import Context
 from kvorum.backup.guest_jobs import without
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.jobs.coverage import actually_backed_up
@@ -12,9 +13,8 @@ from kvorum.backup.snapshot_jobs import snapshot_jobs
 from kvorum.core.dependents import CLUSTER_READERS, Dependent, Effect, Subject, SubjectType
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section
-from kvorum.guests.registry import owners
-from kvorum.interface import Context
-from kvorum.operations.disk_move import forecast
+from kvorum.guests.model.registry import owners
+from kvorum.guests.operations.disk_move import forecast
 from kvorum.store import Edit, Store
 
 _NAMING = {

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Collection
 
+from kvorum.api.tasks import scheduler
 from kvorum.backup import snapshot_jobs
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.backup.jobs.coverage import selections
@@ -13,7 +14,6 @@ from kvorum.storage.config import FILE as STORAGES
 from kvorum.storage.config import parse_sections
 from kvorum.store import Edit, openings
 from kvorum.store.cluster_files import change_sections
-from kvorum.tasks import scheduler
 
 GUEST_JOBS = (JOB_TYPE, snapshot_jobs.JOB_TYPE)
 """The types of jobs that select guests."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 
-from kvorum.blocks.nbd import Extent
+from kvorum.storage.blocks.nbd import Extent
 
 PIECE_BYTES = 4 << 20
 SCRUB_CYCLE = 32

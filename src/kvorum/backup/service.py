@@ -8,6 +8,9 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from kvorum.api.declaration import Services, TaskLog, Work
+from kvorum.api.tasks import TaskRunner
+from kvorum.api.tasks.scheduler import LocalJobStateStore, Scheduler
 from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs import JOB_TYPE, scripts, watch
 from kvorum.backup.jobs.overdue import Failure
@@ -16,10 +19,7 @@ from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.core import reconciler
 from kvorum.core.errors import KvorumError
 from kvorum.core.sections import Section
-from kvorum.interface import Services, TaskLog, Work
 from kvorum.store import Store
-from kvorum.tasks import TaskRunner
-from kvorum.tasks.scheduler import LocalJobStateStore, Scheduler
 
 
 @asynccontextmanager

@@ -14,7 +14,7 @@ from kvorum.cli.main import local_node
 from kvorum.cli.output.firewall import decision
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths, node_paths
-from kvorum.firewall.kernel import Kernel
+from kvorum.network.firewall.kernel import Kernel
 
 _RELOAD_S = 60.0
 

@@ -114,12 +114,12 @@ LOCAL: tuple[LocalCommand, ...] = (
     LocalCommand(
         "pvecm nodes",
         "List the nodes that this node's Corosync sees, with their ids and votes.",
-        "kvorum.cluster.status:nodes_text",
+        "kvorum.cluster.status.reading:nodes_text",
     ),
     LocalCommand(
         "pvecm status",
         "Show the quorum, votes and links as this node sees them, and explain the quorum.",
-        "kvorum.cluster.status:status_text",
+        "kvorum.cluster.status.reading:status_text",
     ),
     LocalCommand(
         "pvenode setup",

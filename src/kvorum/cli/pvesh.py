@@ -10,7 +10,7 @@ from kvorum.cli.failures import CallRefused, CommandFailure, UsageFailure
 from kvorum.cli.table import Entry, MethodEntry, Parameter, Table
 from kvorum.cli.usage import command_help, synopsis
 
-OPENAPI = Path(__file__).parents[1] / "interface" / "openapi.json"
+OPENAPI = Path(__file__).parents[1] / "api" / "declaration" / "openapi.json"
 
 VERBS = {"get": "GET", "set": "PUT", "create": "POST", "delete": "DELETE"}
 USAGE = """USAGE: pvesh <COMMAND> [ARGS] [OPTIONS]

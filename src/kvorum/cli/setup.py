@@ -24,7 +24,7 @@ from kvorum.cli.setup_questions import Interview, findings
 from kvorum.core import programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import node_paths
-from kvorum.network.bridge import WITHOUT_BRIDGE
+from kvorum.host_network.bridge import WITHOUT_BRIDGE
 from kvorum.node.setup import answers as answer_file
 from kvorum.node.setup.answers import Answers
 from kvorum.node.setup.plan import Step, plan, remarks

@@ -11,7 +11,7 @@ from kvorum.cli.ask import Read, require_yes
 from kvorum.cli.failures import CallRefused
 from kvorum.cluster.join.join_token import PREFIX
 from kvorum.core.errors import KvorumError
-from kvorum.network.bridge import CAUTIONS, DEFAULT_BRIDGE
+from kvorum.host_network.bridge import CAUTIONS, DEFAULT_BRIDGE
 from kvorum.node.setup.answers import Answers, ClusterAnswers
 from kvorum.node.setup.plan import check_password, describe, plan
 from kvorum.node.setup.proposal import Proposal, offers_network

@@ -13,11 +13,11 @@ from typing import Literal, NotRequired, TypedDict
 
 from kvorum.core import clock, plain_text
 from kvorum.core.guest_types import CONFIG_PATH, FIREWALL_FILE, GuestType
-from kvorum.guests import snapshot_tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.configs import parse_config
-from kvorum.guests.vm_config.cloud import INSTANCE_KEY
-from kvorum.operations.secret_settings import View
+from kvorum.guests.model import snapshot_tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.vm_config.cloud import INSTANCE_KEY
+from kvorum.guests.operations.secret_settings import View
 from kvorum.storage import identities
 from kvorum.store import Revision, Store
 from kvorum.store.cluster_files import ClusterFile

@@ -5,10 +5,11 @@ from __future__ import annotations
 import re
 from functools import partial
 
+from kvorum.cluster import corosync_key
 from kvorum.cluster.join import join_token
 from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.cluster.join.join_token import Tokens
-from kvorum.cluster.keys import corosync_key, heartbeat_key, node_files, page_certificate
+from kvorum.cluster.keys import heartbeat_key, node_files, page_certificate
 from kvorum.cluster.leave import removed
 from kvorum.cluster.links import pending_change
 from kvorum.cluster.links.pending_change import PendingLinkChange

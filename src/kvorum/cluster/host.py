@@ -11,14 +11,14 @@ from pathlib import Path
 
 import psutil
 
-from kvorum.cluster.join.admission import HostFacts
+from kvorum.cluster.admission import HostFacts
 from kvorum.cluster.keys.node_files import default_address, local_addresses
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.paths import Paths
+from kvorum.core.systemd import Systemd
 from kvorum.store import Store
-from kvorum.systemd import Systemd
 
 COROSYNC_UNIT = "corosync.service"
 STORE_UNIT = "pve-cluster.service"

@@ -9,6 +9,7 @@ from contextlib import asynccontextmanager
 from dataclasses import asdict
 from typing import TYPE_CHECKING
 
+from kvorum.cluster.borrowed_votes import BorrowedVotes
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.join.create_join import Cluster, recover
 from kvorum.cluster.join.withdrawal import Withdrawal
@@ -20,7 +21,6 @@ from kvorum.cluster.qdevice.vote import VoteWatch
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
-from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.votes.forced_quorum import forget_returned_nodes
 from kvorum.cluster.watch.watcher import Watcher
 from kvorum.core import clock

@@ -38,7 +38,7 @@ class Feature(NamedTuple):
 
 
 TODAYS_FORMS = Feature("forms-0.7", "A setting in its new form", "0.7")
-"""Once all nodes have it, none can go back, and ``kvorum.upgrade`` takes its last steps."""
+"""Once all nodes have it, none can go back, and ``kvorum.workflows.upgrade`` takes its last steps."""
 HA_PAUSE = Feature("ha-pause", "Pausing HA guests", "0.7")
 """A paused node relies on the marks that the HA manager writes at each takeover, whichever node leads."""
 FEATURES = (TODAYS_FORMS, HA_PAUSE)

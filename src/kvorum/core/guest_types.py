@@ -16,7 +16,7 @@ CONFIG_PATH = re.compile(r"nodes/(?P<node>[^/]+)/(?P<folder>qemu-server|lxc)/(?P
 FIREWALL_FILE = "firewall/{vmid}.fw"
 """The path of the firewall rules of a guest of either type."""
 DEFAULTS_FILE = "firewall/defaults"
-"""Says what missing values in the firewall's settings mean. ``kvorum.upgrade`` has the old meaning."""
+"""Says what missing values in the firewall's settings mean. ``workflows.upgrade`` has the old meaning."""
 OLD_DEFAULTS, TODAYS_DEFAULTS = "0.6\n", "0.7\n"
 
 

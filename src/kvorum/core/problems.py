@@ -24,7 +24,7 @@ problems of its subject that exist right now::
     services.checks.add("bridge", check_bridge, on=[kernel.changes])
 
 pvedaemon runs each check on its node: at its start, when ``Checks.add`` says, and for ``pvenode problems``.
-The package ``kvorum.problems`` publishes the results, and answers ``GET /cluster/problems``.
+The package ``kvorum.monitoring.problems`` publishes the results, and answers ``GET /cluster/problems``.
 
 - An entry vanishes when the check no longer returns it. Call ``services.checks.run_soon("bridge")`` after a
   change that causes or mends a problem, so that the list shows the change at once.

@@ -1,7 +1,7 @@
 """Runs other programs and Kvorum's own workers. No other module starts a process::
 
     result = await programs.run(["zpool", "list"], deadline_s=15)    # in a thread: run_blocking
-    async with Process(programs.worker("kvorum.acme.worker"), stdin=PIPE) as worker:
+    async with Process(programs.worker("kvorum.node.acme.worker"), stdin=PIPE) as worker:
         worker.stdin.write(request)
         answer = await worker.stdout.readline()
 

@@ -1,1 +1,1 @@
-"""Describes guests of both types: their configurations, their status, and the gate for all operations."""
+"""Holds VMs and containers, from their configuration to the operations on them."""

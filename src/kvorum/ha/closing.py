@@ -9,8 +9,8 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 
 from kvorum.core.errors import Conflict
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.registry import Registry
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.model.registry import Registry
 from kvorum.ha.fencing.ballots import Ballot, Ballots
 from kvorum.store import Store
 

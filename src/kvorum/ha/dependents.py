@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import replace
 
+from kvorum.api.declaration import Context
 from kvorum.core.dependents import CLUSTER_READERS, Dependent, Effect, Subject, SubjectType
 from kvorum.core.guest_types import GuestType
+from kvorum.guests.operations.disk_move import forecast
 from kvorum.ha.model import sid_of
 from kvorum.ha.outlook.gap_watch import managed_guests
 from kvorum.ha.outlook.preview import new_gaps
 from kvorum.ha.outlook.protection import Kind
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import read_file
-from kvorum.interface import Context
-from kvorum.operations.disk_move import forecast
 from kvorum.replication.records.config import jobs_of
 from kvorum.store import Store
 

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from kvorum.core.guest_types import GuestType
-from kvorum.placement.model import Host, Tenant
+from kvorum.guests.placement.model import Host, Tenant
 from kvorum.replication.records.age_limit import is_too_old, span
 
 

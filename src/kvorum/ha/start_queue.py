@@ -7,7 +7,7 @@
 The guests start in the order of their ``startup`` settings, as at a node's boot, and only a few at a time.
 A guest waits only for guests that had to start together with it. A start that hangs or keeps failing holds up
 the others for at most ``PATIENCE_S``. After ``FOREIGN_DELAY_S``, a guest no longer waits for the guests of
-other tenants (see ``lifecycle/start_order.py``).
+other tenants (see ``guests/lifecycle/start_order.py``).
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ import itertools
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 
-from kvorum.guests.config.values import FOREIGN_DELAY_S, Startup
+from kvorum.guests.model.config.values import FOREIGN_DELAY_S, Startup
 from kvorum.ha.model import vmid_of
 
 PATIENCE_S = 30.0

@@ -1,6 +1,6 @@
 """Declares the files in /etc/pve that hold the options of the datacenter and of each node."""
 
-from kvorum.interface.file_entries import WHOLE_FILE
+from kvorum.api.declaration.file_entries import WHOLE_FILE
 from kvorum.node import datacenter, node_config
 from kvorum.node.sleep import ways
 from kvorum.store import absences

@@ -11,23 +11,23 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterable, Mapping
 from enum import StrEnum
 
+from kvorum.api.declaration import Peers, TaskLog
+from kvorum.api.tasks import OK
+from kvorum.api.tasks.remote import ASK_TIMEOUT_S, wait_for_task
 from kvorum.core import clock
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import named
 from kvorum.core.reconciler import until
-from kvorum.guests.config.values import Startup
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import config_file, containers, owners
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.lifecycle.start_order import backwards
+from kvorum.guests.model.config.values import Startup
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import config_file, containers, owners
+from kvorum.guests.model.status.statistics import read_records
 from kvorum.ha import closing
-from kvorum.interface import Peers, TaskLog
-from kvorum.lifecycle.start_order import backwards
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import Store, absences
-from kvorum.tasks import OK
-from kvorum.tasks.remote import ASK_TIMEOUT_S, wait_for_task
 
 STEP_PATH = "/kvorum/nodes/{node}/shutdown-step"
 OFF_PATH = "/kvorum/nodes/{node}/shutdown-step/off"

@@ -7,12 +7,12 @@ import ipaddress
 import re
 from collections.abc import Mapping
 
+from kvorum.api.declaration.formats import IP_ADDRESS
 from kvorum.core import property_string
 from kvorum.core.entry_checks import Speller
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem
-from kvorum.interface.formats import IP_ADDRESS
 
 FILE = "datacenter.cfg"
 PUBLIC_OPTIONS = frozenset({"console", "consent-text", "description", "keyboard", "language", "tag-style"})

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 
 from kvorum.core.errors import ParameterError
-from kvorum.lifecycle.stray_qemus import read_strays
+from kvorum.guests.lifecycle.stray_qemus import read_strays
 from kvorum.node import datacenter, resources
 from kvorum.storage import stray_ids
 from kvorum.store import Store, restore_marker

@@ -12,18 +12,19 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, View
-from kvorum.guests.registry import Registry
-from kvorum.network.apply import CURRENT, NetworkChange
-from kvorum.network.bridge import CAUTIONS, WITHOUT_BRIDGE, Caution, Facts, caution
-from kvorum.network.config import KEEP_TAPS
-from kvorum.network.host import NetworkHost
-from kvorum.network.interfaces import Interfaces
-from kvorum.network.kernel import Link, is_guest_interface
-from kvorum.network.rules import member_devices, options_of
-from kvorum.network.sources import with_sourced
-from kvorum.network.steps import Running
-from kvorum.network.taps import has_tag
-from kvorum.network.tools import IFUPDOWN2, Tools, lacks
+from kvorum.guests.model.registry import Registry
+from kvorum.host_network.apply import CURRENT, NetworkChange
+from kvorum.host_network.bridge import CAUTIONS, WITHOUT_BRIDGE, Caution, Facts, caution
+from kvorum.host_network.config import KEEP_TAPS
+from kvorum.host_network.host import NetworkHost
+from kvorum.host_network.interfaces import Interfaces
+from kvorum.host_network.kernel import Link, is_guest_interface
+from kvorum.host_network.rules import member_devices, options_of
+from kvorum.host_network.sources import with_sourced
+from kvorum.host_network.steps import Running
+from kvorum.host_network.taps import has_tag
+from kvorum.host_network.tools import IFUPDOWN2, Tools, lacks
+from kvorum.node.guest_bridges import guest_bridges, uplinks_of
 from kvorum.store import Store
 
 CHECK = "network"
@@ -173,7 +174,7 @@ def _vnets(store: Store) -> set[str]:
     """Returns the names of the guests' networks, which have their own check."""
     if not store.names("sdn"):
         return set()
-    from kvorum.network.vnets import stored
+    from kvorum.host_network.vnets import stored
 
     return set(stored.named(store))
 
@@ -191,7 +192,7 @@ def problems_of(
     nouns = "VMs and containers" if containers else "VMs"
     bridges = {name for name, link in running.links.items() if link.kind == "bridge"}
     configured = [name for name in file.names() if "bridge-ports" in options_of(file, name)]
-    has_uplink = not bridges.isdisjoint(_uplinks(running))
+    has_uplink = not bridges.isdisjoint(uplinks_of(running))
     if not configured and not guest_bridges(running) and not any(e.is_vnet for e in running.links.values()):
         yield _no_bridge(node, nouns, against)
     for vmid, needed in guests.items():
@@ -242,17 +243,6 @@ def _unkept_guests(node: str, file: Interfaces, running: Running, bridges: list[
             if all(re.match(pattern, port) for port in ports):
                 continue
         yield BRIDGE_LOSES_GUESTS.at(Object.node(node), node=node, bridge=bridge, line=line)
-
-
-def guest_bridges(running: Running) -> list[str]:
-    """Returns the bridges that are meant for guests. Those of Docker and libvirt lead to no card."""
-    uplinks = _uplinks(running)
-    bridges = (name for name, link in running.links.items() if link.kind == "bridge" and not link.is_vnet)
-    return sorted(name for name in bridges if name.startswith("vmbr") or name in uplinks)
-
-
-def _uplinks(running: Running) -> set[str | None]:
-    return {running.master(name) for name, link in running.links.items() if link.kind in ("", "bond", "vlan")}
 
 
 def _unplugged_cards(ports: list[Link]) -> list[str]:

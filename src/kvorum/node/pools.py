@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping
 
-from kvorum.access import Pool
+from kvorum.api.access import Pool
 from kvorum.node.resources import PoolRow
 
 Row = dict[str, object]

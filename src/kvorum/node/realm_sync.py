@@ -7,10 +7,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvorum.api.declaration import Caller, Identity, Router
+from kvorum.api.tasks.scheduler import Scheduler, SharedJobStateStore
 from kvorum.core.sections import Section
-from kvorum.interface import Caller, Identity, Router
 from kvorum.store import Store
-from kvorum.tasks.scheduler import Scheduler, SharedJobStateStore
 
 TYPE = "realm-sync"
 OPTIONS = ("realm", "scope", "remove-vanished", "enable-new")

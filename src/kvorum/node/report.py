@@ -14,7 +14,7 @@ from pathlib import Path
 
 import kvorum
 from kvorum.core.guest_types import GuestType
-from kvorum.network import kernel as network
+from kvorum.host_network import kernel as network
 from kvorum.node import facts, installed, record
 from kvorum.store import Store
 from kvorum.store.cluster_files import ClusterFiles

@@ -15,20 +15,20 @@ from collections.abc import Iterator, Mapping
 import msgspec
 from msgspec import UNSET
 
-from kvorum.access import Pool, UserConfig
-from kvorum.access.files import user_cfg
+from kvorum.api.access import Pool, UserConfig
+from kvorum.api.access.files import user_cfg
+from kvorum.api.declaration import plain, to_json
 from kvorum.cluster.planned import NodeState, node_states
 from kvorum.core import lenient
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
-from kvorum.guests.registry import owners
-from kvorum.guests.status import checks
-from kvorum.guests.status.labels import configured_labels
-from kvorum.guests.status.statistics import KEY as GUESTS
-from kvorum.guests.status.statistics import GuestRecord, decode_records
+from kvorum.guests.lifecycle.stray_qemus import KEY as STRAYS
+from kvorum.guests.model.registry import owners
+from kvorum.guests.model.status import checks
+from kvorum.guests.model.status.labels import configured_labels
+from kvorum.guests.model.status.statistics import KEY as GUESTS
+from kvorum.guests.model.status.statistics import GuestRecord, decode_records
 from kvorum.ha.status.guest_states import GuestStates
-from kvorum.interface import plain, to_json
-from kvorum.lifecycle.stray_qemus import KEY as STRAYS
 from kvorum.node import record, resources
 from kvorum.node.pools import pool_of_guest
 from kvorum.node.record import NodeRecord

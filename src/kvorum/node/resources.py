@@ -20,8 +20,8 @@ from msgspec import UNSET, UnsetType
 from kvorum.cluster.planned import NodeState
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VMID_MIN
-from kvorum.guests.status.checks import State, Status
-from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.model.status.checks import State, Status
+from kvorum.guests.model.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
 from kvorum.storage import StorageEntry
 from kvorum.storage.statistics import StorageRecord

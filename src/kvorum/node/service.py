@@ -5,9 +5,10 @@ from __future__ import annotations
 from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager
 
+from kvorum.api.declaration import Peers
+from kvorum.api.tasks.scheduler import Scheduler
 from kvorum.core import reconciler
 from kvorum.core.reconciler import TICK_S, Reconciler
-from kvorum.interface import Peers
 from kvorum.node import edited_files, record, stale_files
 from kvorum.node.facts import Sampler
 from kvorum.node.history import Recorder
@@ -16,7 +17,6 @@ from kvorum.node.services import ServiceControl
 from kvorum.store import Store, viewers
 from kvorum.store.file_checks import FileChecks
 from kvorum.store.node_versions import update_version_files
-from kvorum.tasks.scheduler import Scheduler
 
 
 @asynccontextmanager

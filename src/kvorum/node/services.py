@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Literal
 from kvorum.core.errors import DeadlineExceeded
 
 if TYPE_CHECKING:
-    from kvorum.systemd import Systemd, Unit
+    from kvorum.core.systemd import Systemd, Unit
 
 Verb = Literal["start", "stop", "restart", "reload"]
 
@@ -104,7 +104,7 @@ class ServiceControl:
         await (await self._connected()).power(target)
 
     async def _reload(self, systemd: Systemd, unit: str, log: Callable[[str], None]) -> None:
-        from kvorum.systemd import ConnectionLost, SystemdError
+        from kvorum.core.systemd import ConnectionLost, SystemdError
 
         try:
             await systemd.reload(unit)
@@ -118,7 +118,7 @@ class ServiceControl:
         self._restart_task = asyncio.ensure_future(systemd.enqueue_restart(unit))
 
     async def _connected(self) -> Systemd:
-        from kvorum.systemd import Systemd
+        from kvorum.core.systemd import Systemd
 
         async with self._connect_lock:
             if self._systemd is None:

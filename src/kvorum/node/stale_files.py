@@ -11,8 +11,8 @@ from collections.abc import Container, Iterator
 from pathlib import Path
 
 from kvorum.core.paths import Paths
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots import memory_file
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.snapshots import memory_file
 
 INTERVAL_S = 3600.0
 GUEST_LOG_S = 86400.0

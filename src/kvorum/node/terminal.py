@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 
-from kvorum.interface import ROOT, WebSocket
-from kvorum.tasks.terminal import run_in_terminal
+from kvorum.api.declaration import ROOT, WebSocket
+from kvorum.api.tasks.terminal import run_in_terminal
 
 
 def command(user: str) -> list[str]:

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import replace
 
+from kvorum.api.declaration import Parameters
+from kvorum.api.declaration.file_entries import keys_of
 from kvorum.core.entry_checks import (
     EntryType,
     Key,
@@ -16,8 +18,6 @@ from kvorum.core.entry_checks import (
     no_value,
 )
 from kvorum.core.sections import Problem, Section, SectionFile
-from kvorum.interface import Parameters
-from kvorum.interface.file_entries import keys_of
 from kvorum.notifications import configuration, matching, presets, webhook, wording
 from kvorum.notifications.configuration import LISTS, MATCHER, SECRETS, Configuration
 from kvorum.notifications.methods.endpoints import Gotify, Sendmail, Smtp, Webhook

@@ -26,9 +26,8 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from kvorum.core.reconciler import TICK_S, Reconciler, Source
-from kvorum.guests.selftest_ids import is_selftest
-from kvorum.notifications.cluster_state import is_lowest
 from kvorum.notifications.model import Event
+from kvorum.notifications.selftest_ids import is_selftest
 from kvorum.store import Expect, Membership, Store, Write
 
 log = logging.getLogger(__name__)
@@ -200,3 +199,9 @@ def _read(data: bytes) -> Reported:
     except msgspec.MsgspecError:
         log.warning("can't read '%s', so it is created again", FILE)
         return {}
+
+
+def is_lowest(membership: Membership, node: str) -> bool:
+    """Returns whether a node has the lowest id of all online nodes."""
+    online = [member for member in membership.members if member.online]
+    return not online or min(online, key=lambda member: member.nodeid).name == node

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kvorum.api.declaration import Context
 from kvorum.core.dependents import Dependent, Effect, Subject, SubjectType
 from kvorum.core.sections import SectionFile
-from kvorum.interface import Context
 from kvorum.notifications import configuration
 from kvorum.store import Edit
 

@@ -10,13 +10,13 @@ from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import readable
-from kvorum.guests.selftest_ids import is_selftest
 from kvorum.notifications import matching, wording
 from kvorum.notifications.choosing import Question, choose
 from kvorum.notifications.configuration import FILE, PRIVATE_FILE, Configuration
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.errors import TargetGone
 from kvorum.notifications.model import Event, Notification
+from kvorum.notifications.selftest_ids import is_selftest
 from kvorum.notifications.senders import Senders
 from kvorum.notifications.waiting import Waiting
 from kvorum.store import Store

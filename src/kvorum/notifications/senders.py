@@ -10,14 +10,14 @@ from email.message import EmailMessage
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kvorum.access import read_users
+from kvorum.api.access import read_users
+from kvorum.api.declaration import ROOT
 from kvorum.core import outgoing_tls, programs
 from kvorum.core.connection_errors import describe, excerpt, login_secrets, url_secrets
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_start
 from kvorum.core.programs import DEVNULL
-from kvorum.interface import ROOT
 from kvorum.notifications import mail, webhook
 from kvorum.notifications.configuration import Entry
 from kvorum.notifications.errors import DeliveryError, LoginRefused, RecipientsRefused, Refused, Rejected

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from kvorum.api.declaration import Context
 from kvorum.core.dependents import Dependent, Effect, Subject, SubjectType
 from kvorum.core.guest_types import GuestType
-from kvorum.interface import Context
 from kvorum.replication.records.config import Job, jobs, jobs_of
 
 

@@ -2,7 +2,7 @@
 
     @component("metrics", files=["status.cfg"])
     def metrics(base: Base) -> Part:
-        from kvorum.metrics.exporter import Exporter
+        from kvorum.monitoring.metrics.exporter import Exporter
 
         return base.services.add(Exporter, Exporter(base.store)).running()
 
@@ -20,18 +20,18 @@ from functools import partial
 from pathlib import Path
 from typing import NoReturn
 
+from kvorum.api.declaration import ROOT, Peers, Services
+from kvorum.api.tasks import TaskRunner
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler, Signal
-from kvorum.guests.gate import Participant
-from kvorum.interface import ROOT, Peers, Services
-from kvorum.operations.leftovers import Keeper
+from kvorum.guests.model.gate import Participant
+from kvorum.guests.operations.leftovers import Keeper
 from kvorum.server.machine import Machine
 from kvorum.storage import Storages
 from kvorum.storage.claims import Claimant
 from kvorum.store import ClusterLog, Severity, Store
-from kvorum.tasks import TaskRunner
 
 Part = AbstractAsyncContextManager[None]
 """A package's background work. It runs while the context is open."""

@@ -17,12 +17,8 @@ from urllib.parse import unquote, urlencode
 
 from aiohttp import hdrs, web
 
-from kvorum.access import Authentication, Credentials, NodeCall
-from kvorum.cluster.rename.names import FORMER, present_name
-from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import AuthenticationError, HandledBy, KvorumError, NotImplementedHere, ParameterError
-from kvorum.core.ids import Upid
-from kvorum.interface import (
+from kvorum.api.access import Authentication, Credentials, NodeCall
+from kvorum.api.declaration import (
     Caller,
     Identity,
     Match,
@@ -35,7 +31,12 @@ from kvorum.interface import (
     read_form,
     read_json,
 )
-from kvorum.interface.declare import NEW_CONNECTION_S
+from kvorum.api.declaration.declare import NEW_CONNECTION_S
+from kvorum.api.tasks.follow import Follower
+from kvorum.cluster.rename.names import FORMER, present_name
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import AuthenticationError, HandledBy, KvorumError, NotImplementedHere, ParameterError
+from kvorum.core.ids import Upid
 from kvorum.server import credentials, replies
 from kvorum.server.connection import Connection
 from kvorum.server.description import Description
@@ -46,7 +47,6 @@ from kvorum.server.forward import FORWARDED, DaemonForwarder, NodeForwarder
 from kvorum.server.sockets import is_websocket_request, serve_websocket
 from kvorum.server.uploaded import UploadedFile
 from kvorum.store import Store
-from kvorum.tasks.follow import Follower
 
 PREFIX = "/api2/"
 METRICS = "/metrics"

@@ -22,13 +22,19 @@ from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from kvorum.access import AccessAuthority, Authentication, Keys, PveRealm, Realms
-from kvorum.access.audit import AuditLog
-from kvorum.access.configured_realms import find_realm
-from kvorum.access.second_factor import SecondFactor
-from kvorum.access.throttle import Throttle
+from kvorum.api.access import AccessAuthority, Authentication, Keys, PveRealm, Realms
+from kvorum.api.access.audit import AuditLog
+from kvorum.api.access.configured_realms import find_realm
+from kvorum.api.access.second_factor import SecondFactor
+from kvorum.api.access.throttle import Throttle
+from kvorum.api.declaration import ROOT, Authority, Caller, Context, NoAudit, Peers, Router, Services, TaskLog
+from kvorum.api.tasks import TaskRunner
+from kvorum.api.tasks import service as tasks_service
+from kvorum.api.tasks.archive import Archive
+from kvorum.api.tasks.consoles import Consoles
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.cluster import service as cluster_service
+from kvorum.cluster.borrowed_votes import BorrowedVotes
 from kvorum.cluster.config.local_corosync import running_version
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.fencing import Fencing
@@ -38,12 +44,7 @@ from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.votes import set_aside_files
-from kvorum.cluster.votes.borrowed_votes import BorrowedVotes
 from kvorum.cluster.watch.watcher import Watcher
-from kvorum.container.console_log import ConsoleLogs
-from kvorum.container.mounted import MountedContainers
-from kvorum.container.volumes import ContainerVolumes
-from kvorum.container.volumes import problems as volume_problems
 from kvorum.core import loading
 from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
@@ -52,33 +53,66 @@ from kvorum.core.problems import Checks
 from kvorum.core.reconciler import TICK_S, Signal, running
 from kvorum.core.recovery import Finisher, Recovery, Urgency
 from kvorum.core.stopwatches import Stopwatches
-from kvorum.guests.claims import ConfigurationClaims
-from kvorum.guests.gate import Participant
-from kvorum.guests.registry import Registry
-from kvorum.guests.running import Runner as GuestRunner
-from kvorum.guests.status import crashes
-from kvorum.guests.vm_config import VmConfig, cpu_models
+from kvorum.guests.container.console_log import ConsoleLogs
+from kvorum.guests.container.mounted import MountedContainers
+from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.container.volumes import problems as volume_problems
+from kvorum.guests.lifecycle import disk_failures, left_off, start_problems
+from kvorum.guests.lifecycle.container_runner import ContainerRunner
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.lifecycle.failed_applications import FailedApplications
+from kvorum.guests.lifecycle.host_boot import FirstContact, HostGuests
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.stray_qemus import StrayQemus
+from kvorum.guests.lifecycle.vm import device_problems, emulation, paused
+from kvorum.guests.lifecycle.vm.runner import VmRunner
+from kvorum.guests.model.claims import ConfigurationClaims
+from kvorum.guests.model.gate import Participant
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.model.running import Runner as GuestRunner
+from kvorum.guests.model.status import crashes
+from kvorum.guests.model.vm_config import VmConfig, cpu_models
+from kvorum.guests.operations import service as guests_service
+from kvorum.guests.operations.clone.template import Templates
+from kvorum.guests.operations.disk_move.reconcile import DiskReconciler
+from kvorum.guests.operations.leftovers import Leftovers
+from kvorum.guests.operations.migration.copies import Copies
+from kvorum.guests.operations.migration.recovery import stopped_finisher
+from kvorum.guests.operations.migration.session import IncomingClaims
+from kvorum.guests.operations.migration.target import Arrivals, Incoming
+from kvorum.guests.operations.point_in_time import PointsInTime
+from kvorum.guests.operations.point_in_time.operations import TrackedOperations
+from kvorum.guests.operations.restarts import Restarts
+from kvorum.guests.operations.snapshots.snapshots import Snapshots
+from kvorum.guests.operations.snapshots.undo import Expiry
+from kvorum.guests.operations.vm.change import Changes
+from kvorum.guests.operations.vm.efi_disks import EfiDisks
+from kvorum.guests.operations.vm.found_running import FoundRunning
+from kvorum.guests.operations.vm.hibernate.hibernation import Hibernator
+from kvorum.guests.operations.vm.importing.partial import PartialCopies, PartialCopyClaims
+from kvorum.guests.operations.vm.late_removals import LateRemovals
+from kvorum.guests.operations.volumes.tpm_states import TpmStates
+from kvorum.guests.operations.volumes.unfinished import DepartureClaims, ReassignmentClaims, Unfinished
+from kvorum.guests.qemu.runtime import RunFiles
+from kvorum.guests.qemu.tracking import tracker
+from kvorum.guests.vm.machine.starter import QemuStarter
+from kvorum.guests.vm.passthrough.host_devices import HostDevices
 from kvorum.ha import service as ha_service
 from kvorum.ha.closing import Closing
+from kvorum.ha.daemons.followers import Followers
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.status.failures import FailureHistory
-from kvorum.interface import ROOT, Authority, Caller, Context, NoAudit, Peers, Router, Services, TaskLog
-from kvorum.lifecycle import disk_failures, left_off, start_problems
-from kvorum.lifecycle.container_runner import ContainerRunner
-from kvorum.lifecycle.disk_failures import DiskFailures
-from kvorum.lifecycle.failed_applications import FailedApplications
-from kvorum.lifecycle.host_boot import FirstContact, HostGuests
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.stray_qemus import StrayQemus
-from kvorum.lifecycle.vm import device_problems, emulation, paused
-from kvorum.lifecycle.vm.runner import VmRunner
-from kvorum.moving import hold as moving_hold
-from kvorum.network import kernel
-from kvorum.network import probe as network_probe
-from kvorum.network.apply import NetworkChange
-from kvorum.network.host import NetworkHost
+from kvorum.host_network import kernel
+from kvorum.host_network import probe as network_probe
+from kvorum.host_network.apply import NetworkChange
+from kvorum.host_network.host import NetworkHost
+from kvorum.monitoring.alerts import service as notifications_service
+from kvorum.monitoring.problems import notices as problem_notices
+from kvorum.monitoring.problems import service as problems_service
+from kvorum.monitoring.problems.runner import Runner as CheckRunner
+from kvorum.monitoring.verdict import unpruned
+from kvorum.monitoring.verdict.backup_lister import BackupLister
 from kvorum.node import edited_files, network_problems, realm_sync, stale_files
 from kvorum.node import service as node_service
 from kvorum.node.disks import health as disk_health
@@ -91,7 +125,6 @@ from kvorum.node.updates import installer as update_installer
 from kvorum.node.updates import problems as update_problems
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.service import Updates
-from kvorum.notifications import service as notifications_service
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
@@ -99,34 +132,6 @@ from kvorum.notifications.problems import undelivered
 from kvorum.notifications.root_mail.spool import RootMail
 from kvorum.notifications.senders import Senders
 from kvorum.notifications.states import TargetStates
-from kvorum.operations import service as guests_service
-from kvorum.operations.clone.template import Templates
-from kvorum.operations.disk_move.reconcile import DiskReconciler
-from kvorum.operations.leftovers import Leftovers
-from kvorum.operations.migration.copies import Copies
-from kvorum.operations.migration.recovery import stopped_finisher
-from kvorum.operations.migration.session import IncomingClaims
-from kvorum.operations.migration.target import Arrivals, Incoming
-from kvorum.operations.point_in_time import PointsInTime
-from kvorum.operations.point_in_time.operations import TrackedOperations
-from kvorum.operations.restarts import Restarts
-from kvorum.operations.snapshots.snapshots import Snapshots
-from kvorum.operations.snapshots.undo import Expiry
-from kvorum.operations.vm.change import Changes
-from kvorum.operations.vm.efi_disks import EfiDisks
-from kvorum.operations.vm.found_running import FoundRunning
-from kvorum.operations.vm.hibernate.hibernation import Hibernator
-from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopyClaims
-from kvorum.operations.vm.late_removals import LateRemovals
-from kvorum.operations.volumes.tpm_states import TpmStates
-from kvorum.operations.volumes.unfinished import DepartureClaims, ReassignmentClaims, Unfinished
-from kvorum.problems import notices as problem_notices
-from kvorum.problems import service as problems_service
-from kvorum.problems.runner import Runner as CheckRunner
-from kvorum.protection import unpruned
-from kvorum.protection.backup_lister import BackupLister
-from kvorum.qemu.runtime import RunFiles
-from kvorum.qemu.tracking import tracker
 from kvorum.replication.records.config import jobs_of, sync_job
 from kvorum.replication.records.primary import FailoverClaims, PrimaryClaims
 from kvorum.server import components as late
@@ -144,14 +149,9 @@ from kvorum.store import ClusterLog, Severity, Store
 from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.edits import Edit
 from kvorum.store.file_checks import FileChecks
-from kvorum.tasks import TaskRunner
-from kvorum.tasks import service as tasks_service
-from kvorum.tasks.archive import Archive
-from kvorum.tasks.consoles import Consoles
-from kvorum.upgrade import joined_volumes
-from kvorum.upgrade.service import Upgrade
-from kvorum.vm.machine.starter import QemuStarter
-from kvorum.vm.passthrough.host_devices import HostDevices
+from kvorum.workflows.pve_import import hold as moving_hold
+from kvorum.workflows.upgrade import joined_volumes
+from kvorum.workflows.upgrade.service import Upgrade
 
 if TYPE_CHECKING:
     from kvorum.core.dependents import Subject

@@ -2,7 +2,7 @@
 
 from functools import partial
 
-from kvorum.interface import Services, file_entries
+from kvorum.api.declaration import Services, file_entries
 from kvorum.store import Store
 from kvorum.store.cluster_files import ClusterFiles
 from kvorum.store.file_checks import FileChecks
@@ -14,8 +14,8 @@ CLUSTER_FILES = ClusterFiles(
         "cluster": [],
         "replication": ["replication.cfg"],
         "backup": ["jobs.cfg", "vzdump.cron"],
-        "access": ["user.cfg", "domains.cfg"],
-        "operations": [
+        "api.access": ["user.cfg", "domains.cfg"],
+        "guests.operations": [
             "nodes/{node}/qemu-server",
             "nodes/{node}/lxc",
             "virtual-guest",
@@ -23,17 +23,17 @@ CLUSTER_FILES = ClusterFiles(
             "mapping",
         ],
         "ha": ["ha"],
-        "firewall": ["firewall", "nodes/{node}/host.fw"],
-        "sdn": ["sdn"],
-        "rolling": [],
+        "network.firewall": ["firewall", "nodes/{node}/host.fw"],
+        "network.sdn": ["sdn"],
+        "workflows.rolling_update": [],
         "notifications": ["notifications.cfg", "priv/notifications.cfg", "notification-templates"],
-        "problems": [],
-        "protection": [],
-        "selftest": [],
-        "metrics": ["status.cfg"],
-        "acme": ["priv/acme/plugins.cfg"],
-        "moving": [],
-        "settings": [],
+        "monitoring.problems": [],
+        "monitoring.verdict": [],
+        "workflows.selftest": [],
+        "monitoring.metrics": ["status.cfg"],
+        "node.acme": ["priv/acme/plugins.cfg"],
+        "workflows.pve_import": [],
+        "workflows.config_backup": [],
     }
 )
 

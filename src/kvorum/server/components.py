@@ -11,6 +11,7 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING
 
+from kvorum.api.declaration import ROOT, Authority, Caller, Context, Identity, Router, Services
 from kvorum.cluster.config.followed import wait_until_applied
 from kvorum.cluster.saga import Journal
 from kvorum.cluster.service import device_finisher
@@ -18,33 +19,32 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.problems import Problem
 from kvorum.core.reconciler import TICK_S, Signal
 from kvorum.core.recovery import DaemonLog, Recovery
-from kvorum.guests.config.drives import is_foreign
-from kvorum.guests.gate import Operation, Participant
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config.drives import is_foreign
+from kvorum.guests.model.gate import Operation, Participant
+from kvorum.guests.operations.migration.copies import Copies
+from kvorum.guests.operations.point_in_time import PointsInTime
+from kvorum.guests.operations.point_in_time.operations import possible_drives
+from kvorum.guests.operations.restarts import Restarts
+from kvorum.guests.operations.vm.importing.partial import PartialCopies
+from kvorum.guests.operations.volumes.unfinished import Unfinished
 from kvorum.ha.closing import Closing
-from kvorum.interface import ROOT, Authority, Caller, Context, Identity, Router, Services
-from kvorum.lifecycle.disk_failures import DiskFailures
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.network.host import NetworkHost
-from kvorum.network.links.filter import Filtering, Port
+from kvorum.host_network.host import NetworkHost
+from kvorum.host_network.links.filter import Filtering, Port
 from kvorum.node.disks.tools import Tools
 from kvorum.node.services import ServiceControl
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.service import Updates
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
-from kvorum.operations.migration.copies import Copies
-from kvorum.operations.point_in_time import PointsInTime
-from kvorum.operations.point_in_time.operations import possible_drives
-from kvorum.operations.restarts import Restarts
-from kvorum.operations.vm.importing.partial import PartialCopies
-from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.server.activation import Base, Component, Components, Part, together
 from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.kinds.registry import KINDS
 
 if TYPE_CHECKING:
-    from kvorum.firewall.loader import Loader
-    from kvorum.sdn.loader import NetworkLoader
+    from kvorum.network.firewall.loader import Loader
+    from kvorum.network.sdn.loader import NetworkLoader
 
 COMPONENTS: dict[str, Component] = {}
 """At the daemon's start, their finishers run in this order."""
@@ -56,12 +56,12 @@ def component(*provides: str, **triggers: Sequence[str]) -> Callable[[_Build], C
     return lambda build: COMPONENTS.setdefault(build.__name__, Component(build, provides, **triggers))
 
 
-@component("firewall", files=["firewall", "nodes/{node}/host.fw"], records=["{state}/firewall"])
+@component("network.firewall", files=["firewall", "nodes/{node}/host.fw"], records=["{state}/firewall"])
 def firewall(base: Base) -> Part:
-    from kvorum.firewall import load_problems
-    from kvorum.firewall import loader as firewall_loader
-    from kvorum.firewall import upkeep as firewall_upkeep
-    from kvorum.firewall.kernel import Kernel
+    from kvorum.network.firewall import load_problems
+    from kvorum.network.firewall import loader as firewall_loader
+    from kvorum.network.firewall import upkeep as firewall_upkeep
+    from kvorum.network.firewall.kernel import Kernel
 
     get, checks, name = base.services.get, base.services.checks, firewall_loader.CHECK
     card_filter = get(GuestManager).starter.card_filter
@@ -97,19 +97,19 @@ def firewall(base: Base) -> Part:
 @component(files=["openings"])
 def openings(base: Base) -> Part:
     from kvorum.core.reconciler import running
-    from kvorum.problems.openings import follower
+    from kvorum.monitoring.problems.openings import follower
 
     return running(follower(base.store, base.services.checks))
 
 
-@component("sdn", files=["sdn"], records=["{run}/sdn"])
+@component("network.sdn", files=["sdn"], records=["{run}/sdn"])
 def networks(base: Base) -> Part:
-    from kvorum.sdn import problems, tunnel_check
-    from kvorum.sdn.dnsmasq import Servers
-    from kvorum.sdn.election import Election
-    from kvorum.sdn.kernel import Kernel
-    from kvorum.sdn.leases import Follower
-    from kvorum.sdn.loader import NetworkLoader
+    from kvorum.network.sdn import problems, tunnel_check
+    from kvorum.network.sdn.dnsmasq import Servers
+    from kvorum.network.sdn.election import Election
+    from kvorum.network.sdn.kernel import Kernel
+    from kvorum.network.sdn.leases import Follower
+    from kvorum.network.sdn.loader import NetworkLoader
 
     add, store, systemd = base.services.add, base.store, base.machine.systemd
     manager = base.services.get(GuestManager)
@@ -128,9 +128,9 @@ def networks(base: Base) -> Part:
     return together(loader.running(), follower.running())
 
 
-@component("container.volumes.views", records=["{run}/views", "{state}/scratch/views"])
+@component("guests.container.volumes.views", records=["{run}/views", "{state}/scratch/views"])
 def views(base: Base) -> None:
-    from kvorum.container.volumes.views import Views
+    from kvorum.guests.container.volumes.views import Views
 
     service = base.services.add(
         Views, Views(base.paths.run / "views", base.paths.state / "scratch" / "views")
@@ -138,9 +138,9 @@ def views(base: Base) -> None:
     base.services.get(Recovery).add(service.finisher)
 
 
-@component("backup.places.pruner")
+@component("backup.pruning.pruner")
 def backup_places(base: Base) -> None:
-    from kvorum.backup.places.pruner import Pruner
+    from kvorum.backup.pruning.pruner import Pruner
 
     base.services.add(Pruner, Pruner(base.store, base.storages, base.peers))
 
@@ -151,13 +151,13 @@ def backup_places(base: Base) -> None:
 )  # fmt: skip
 def backups(base: Base) -> Part:
     from kvorum.backup import service as backup_service
-    from kvorum.backup.places.pruner import Pruner
+    from kvorum.backup.pruning.pruner import Pruner
     from kvorum.backup.vzdump.defaults import DefaultsFile
     from kvorum.backup.vzdump.guest import GuestBackups
     from kvorum.backup.vzdump.hold import Holds
     from kvorum.backup.vzdump.job import BackupJobs
     from kvorum.backup.vzdump.reporter import BackupReporter
-    from kvorum.container.volumes.views import Views
+    from kvorum.guests.container.volumes.views import Views
 
     add, get, store, state = base.services.add, base.services.get, base.store, base.paths.state
     manager = get(GuestManager)
@@ -173,7 +173,7 @@ def backups(base: Base) -> Part:
 def snapshot_jobs(base: Base) -> Part:
     from kvorum.backup.snapshot_jobs.obstacles import Obstacles
     from kvorum.backup.snapshot_jobs.runner import CHECK, SnapshotJobs
-    from kvorum.operations.snapshots.snapshots import Snapshots
+    from kvorum.guests.operations.snapshots.snapshots import Snapshots
     from kvorum.replication.records.config import sync_job
     from kvorum.store.file_checks import FileChecks
 
@@ -187,7 +187,8 @@ def snapshot_jobs(base: Base) -> Part:
 
 
 @component(
-    "backup.restore", "backup.restore_test", "operations.restoring", "operations.container.restore",
+    "backup.restore", "backup.restore_test",
+    "guests.operations.restoring", "guests.operations.container.restore",
     records=["{state}/restore-tests", "{state}/live-restores"], needs=["views"],
 )  # fmt: skip
 def restores(base: Base) -> Part:
@@ -197,10 +198,10 @@ def restores(base: Base) -> Part:
     from kvorum.backup.restore.restore import Restores
     from kvorum.backup.restore.resuming import LiveRestores
     from kvorum.backup.restore_test.runner import RestoreTests
-    from kvorum.container.volumes.views import Views
-    from kvorum.operations.container.restore import BlockBackups, RemoteBackups
-    from kvorum.operations.destroy import Removal
-    from kvorum.operations.restoring import Restoring
+    from kvorum.guests.container.volumes.views import Views
+    from kvorum.guests.operations.container.restore import BlockBackups, RemoteBackups
+    from kvorum.guests.operations.destroy import Removal
+    from kvorum.guests.operations.restoring import Restoring
 
     add, get, storages, state = base.services.add, base.services.get, base.storages, base.paths.state
     manager, unfinished = get(GuestManager), get(Unfinished)
@@ -227,10 +228,10 @@ def twins(base: Base) -> Part:
     from kvorum.backup.cluster_settings import ClusterSettings
     from kvorum.backup.places.copier import Copier
     from kvorum.backup.places.debts import CHECK, Reach, Twins
-    from kvorum.backup.places.pruner import Pruner
     from kvorum.backup.places.writer import Writer
+    from kvorum.backup.pruning.pruner import Pruner
     from kvorum.backup.restore.remote import Exports
-    from kvorum.container.volumes.views import Views
+    from kvorum.guests.container.volumes.views import Views
 
     add, get, store, state = base.services.add, base.services.get, base.store, base.paths.state
     writer = Writer(get(GuestManager), get(Views), state / "backup-copies", base.paths.exports_run)
@@ -242,11 +243,11 @@ def twins(base: Base) -> Part:
     return owed.running()
 
 
-@component("file_restore", records=["{run}/files", "{state}/scratch/files"], needs=["views"])
+@component("workflows.file_restore", records=["{run}/files", "{state}/scratch/files"], needs=["views"])
 def single_files(base: Base) -> Part:
-    from kvorum.container.volumes.views import Views
-    from kvorum.file_restore.readers import Readers
-    from kvorum.file_restore.sessions import Sessions
+    from kvorum.guests.container.volumes.views import Views
+    from kvorum.workflows.file_restore.readers import Readers
+    from kvorum.workflows.file_restore.sessions import Sessions
 
     run, state = base.paths.run, base.paths.state
     readers = Readers(run / "files", state / "scratch" / "files", state / "guestfs", base.services.get(Views))
@@ -267,7 +268,7 @@ def forecast(base: Base) -> None:
 
 
 @component(
-    "replication", "operations.migration.copies", needs=["forecast"],
+    "replication", "guests.operations.migration.copies", needs=["forecast"],
     records=[
         "{state}/states", "{state}/primaries", "{state}/overlays", "{state}/boot-tests",
         "{state}/unsaved-rollbacks", "{run}/replication",
@@ -292,10 +293,10 @@ def ha(base: Base) -> Part:
     return failover.ha(base)
 
 
-@component("operations.migration.migrations")
+@component("guests.operations.migration.migrations")
 def migrations(base: Base) -> None:
-    from kvorum.operations.migration.migrations import Migrations
-    from kvorum.operations.migration.source import Services as MigrationServices
+    from kvorum.guests.operations.migration.migrations import Migrations
+    from kvorum.guests.operations.migration.source import Services as MigrationServices
 
     get = base.services.get
     used = MigrationServices(get(GuestManager), base.storages, base.peers, get(Unfinished), get(Copies))
@@ -350,22 +351,22 @@ def sleep(base: Base) -> Part:
 
 
 @component(
-    "rolling", files=["cluster-update.json"], records=["{state}/updates/package"],
+    "workflows.rolling_update", files=["cluster-update.json"], records=["{state}/updates/package"],
     needs=["migrations", "sleep"],
 )  # fmt: skip
 def rolling(base: Base) -> Part:
+    from kvorum.guests.operations.migration.migrations import Migrations
     from kvorum.ha.outlook.prospects import Prospects
     from kvorum.node.sleep.own_absence import OwnAbsence
-    from kvorum.operations.migration.migrations import Migrations
-    from kvorum.rolling import notices as rolling_notices
-    from kvorum.rolling import service as rolling_service
-    from kvorum.rolling.driver import Driver
-    from kvorum.rolling.local import Host, LocalNode
-    from kvorum.rolling.packages import NodePackages
-    from kvorum.rolling.spreading import Spreader
-    from kvorum.rolling.survey import Survey
-    from kvorum.rolling.worker import Worker
     from kvorum.store.absences import Kind
+    from kvorum.workflows.rolling_update import notices as rolling_notices
+    from kvorum.workflows.rolling_update import service as rolling_service
+    from kvorum.workflows.rolling_update.driver import Driver
+    from kvorum.workflows.rolling_update.local import Host, LocalNode
+    from kvorum.workflows.rolling_update.packages import NodePackages
+    from kvorum.workflows.rolling_update.spreading import Spreader
+    from kvorum.workflows.rolling_update.survey import Survey
+    from kvorum.workflows.rolling_update.worker import Worker
 
     add, get, store, tasks = base.services.add, base.services.get, base.store, base.tasks
     manager, node_packages = get(GuestManager), NodePackages(get(Updates), tasks)
@@ -383,12 +384,12 @@ def rolling(base: Base) -> Part:
     return rolling_service.running(Driver(store, survey), worker, spreader)
 
 
-@component("protection.verdict_reader", files=["jobs.cfg", "backup-state.json"])
+@component("monitoring.verdict.verdict_reader", files=["jobs.cfg", "backup-state.json"])
 def verdicts(base: Base) -> None:
     from kvorum.ha.outlook.prospects import Prospects
-    from kvorum.protection import overdue_notices
-    from kvorum.protection import problems as backup_problems
-    from kvorum.protection.verdict_reader import Verdicts
+    from kvorum.monitoring.verdict import overdue_notices
+    from kvorum.monitoring.verdict import problems as backup_problems
+    from kvorum.monitoring.verdict.verdict_reader import Verdicts
 
     store, services = base.store, base.services
     reader = services.add(Verdicts, Verdicts(store, services.get(Prospects)))
@@ -404,14 +405,14 @@ def verdicts(base: Base) -> None:
 
 # With HA or replication, a node's first guest may arrive by a failover, which must load no code.
 @component(
-    "protection.gaps",
+    "monitoring.verdict.gaps",
     files=["nodes/{node}/qemu-server", "nodes/{node}/lxc", "ha", "replication.cfg"],
     needs=["verdicts"],
 )
 def protection_gaps(base: Base) -> Part:
     from kvorum.core.reconciler import running
-    from kvorum.protection import gap_record, gaps
-    from kvorum.protection.verdict_reader import Verdicts
+    from kvorum.monitoring.verdict import gap_record, gaps
+    from kvorum.monitoring.verdict.verdict_reader import Verdicts
 
     store, services = base.store, base.services
     watch = services.add(gaps.Gaps, gaps.Gaps(store, services.get(Verdicts)))
@@ -421,11 +422,11 @@ def protection_gaps(base: Base) -> Part:
     return running(watch.reconciler)
 
 
-@component("guest_checks", files=["nodes/{node}/qemu-server", "nodes/{node}/lxc", "ha", "replication.cfg"])
+@component("guests.checks", files=["nodes/{node}/qemu-server", "nodes/{node}/lxc", "ha", "replication.cfg"])
 def guest_checks(base: Base) -> Part:
     from kvorum.backup.restore_test.isolation import is_test_vm
     from kvorum.core.reconciler import running
-    from kvorum.guest_checks import file_systems, watch
+    from kvorum.guests.checks import file_systems, watch
 
     services, manager = base.services, base.services.get(GuestManager)
     file = base.paths.run / "failed-checks.json"
@@ -439,20 +440,20 @@ def guest_checks(base: Base) -> Part:
 @component(files=["priv/heartbeat"])
 def heartbeat(base: Base) -> Part:
     from kvorum.core.reconciler import running
+    from kvorum.monitoring.problems.findings import open_errors
     from kvorum.notifications.heartbeat import Heartbeat
     from kvorum.notifications.senders import Senders
-    from kvorum.problems.findings import open_errors
 
     calls = Heartbeat(base.store, base.services.get(Senders), partial(open_errors, base.store))
     base.services.checks.add("heartbeat", calls.problems, on=[base.store.on_files("priv/heartbeat")])
     return running(calls.reconciler)
 
 
-@component("metrics", files=["status.cfg"])
+@component("monitoring.metrics", files=["status.cfg"])
 def metrics(base: Base) -> Part:
-    from kvorum.metrics import exporter as metrics_exporter
-    from kvorum.metrics.collector import Collector
-    from kvorum.protection.verdict_reader import Verdicts
+    from kvorum.monitoring.metrics import exporter as metrics_exporter
+    from kvorum.monitoring.metrics.collector import Collector
+    from kvorum.monitoring.verdict.verdict_reader import Verdicts
 
     services, check = base.services, metrics_exporter.CHECK
     collector = services.add(Collector, Collector(base.store, services.get(Verdicts)))
@@ -461,10 +462,10 @@ def metrics(base: Base) -> Part:
     return exporter.running()
 
 
-@component("acme", files=["nodes/{node}/pveproxy-ssl.pem"], records=["{run}/acme"])
+@component("node.acme", files=["nodes/{node}/pveproxy-ssl.pem"], records=["{run}/acme"])
 def acme(base: Base) -> Part:
-    from kvorum.acme import service as acme_service
-    from kvorum.acme.certificates import Certificates
+    from kvorum.node.acme import service as acme_service
+    from kvorum.node.acme.certificates import Certificates
 
     services, paths, check = base.services, base.paths, acme_service.CHECK
     changed = partial(services.checks.run_soon, check)
@@ -488,7 +489,7 @@ def disks(base: Base) -> None:
 
 @component("node.setup")
 def setup(base: Base) -> None:
-    from kvorum.firewall.stored import filters_node
+    from kvorum.network.firewall.stored import filters_node
     from kvorum.node.disks import changes as disk_changes
     from kvorum.node.setup import survey as setup_survey
     from kvorum.node.setup.packages import Packages
@@ -503,14 +504,19 @@ def setup(base: Base) -> None:
     add(Packages, Packages(Apt(machine.root), changes.tools, base.paths.run / "setup-apt.log"))
 
 
-@component("operations.clone.clone", "operations.vm.importing", "operations.vm.images", "container.templates")
+@component(
+    "guests.operations.clone.clone",
+    "guests.operations.vm.importing",
+    "guests.operations.vm.images",
+    "guests.container.templates",
+)
 def new_guests(base: Base) -> None:
-    from kvorum.container.templates.catalogue import Catalogue
+    from kvorum.guests.container.templates.catalogue import Catalogue
+    from kvorum.guests.operations.clone.clone import Clones
+    from kvorum.guests.operations.vm.images.downloads import Downloads
+    from kvorum.guests.operations.vm.images.launch import Launcher
+    from kvorum.guests.operations.vm.importing.imports import Imports
     from kvorum.node import free_ids
-    from kvorum.operations.clone.clone import Clones
-    from kvorum.operations.vm.images.downloads import Downloads
-    from kvorum.operations.vm.images.launch import Launcher
-    from kvorum.operations.vm.importing.imports import Imports
 
     add, get, store, storages = base.services.add, base.services.get, base.store, base.storages
     manager, unfinished = get(GuestManager), get(Unfinished)
@@ -521,37 +527,37 @@ def new_guests(base: Base) -> None:
     add(Launcher, Launcher(manager, storages, unfinished, downloads, partial(free_ids.lowest, store)))
 
 
-@component("operations.container.launch")
+@component("guests.operations.container.launch")
 def applications(base: Base) -> None:
+    from kvorum.guests.operations.container.launch import Applications
     from kvorum.node import free_ids
-    from kvorum.operations.container.launch import Applications
 
     get, free_id = base.services.get, partial(free_ids.lowest, base.store)
     base.services.add(Applications, Applications(get(Router), get(Caller), free_id))
 
 
-@component("lifecycle.vm.console")
+@component("guests.lifecycle.vm.console")
 def consoles(base: Base) -> None:
-    from kvorum.lifecycle.vm.console import SerialPorts
-    from kvorum.lifecycle.vm.console.spice import SpiceSessions
+    from kvorum.guests.lifecycle.vm.console import SerialPorts
+    from kvorum.guests.lifecycle.vm.console.spice import SpiceSessions
 
     base.services.add(SerialPorts, SerialPorts(base.services.get(GuestManager)))
     base.services.add(SpiceSessions, SpiceSessions())
 
 
-@component("protection.setup")
+@component("workflows.protect")
 def protect(base: Base) -> None:
-    from kvorum.protection.setup.compression import Compression
-    from kvorum.protection.setup.steps import Steps
+    from kvorum.workflows.protect.compression import Compression
+    from kvorum.workflows.protect.steps import Steps
 
     base.services.add(Compression, Compression(base.storages))
     base.services.add(Steps, Steps(base.services.get(Router), base.services.get(Caller)))
 
 
-@component("selftest", files=["selftest"], needs=["protect"])
+@component("workflows.selftest", files=["selftest"], needs=["protect"])
 def selftest(base: Base) -> Part:
-    from kvorum.selftest.agent import Agent
-    from kvorum.selftest.sweeper import Sweeper
+    from kvorum.workflows.selftest.agent import Agent
+    from kvorum.workflows.selftest.sweeper import Sweeper
 
     ctx = Context(base.store, base.services, Identity(ROOT), base.services.get(Authority))
     agent = base.services.add(Agent, Agent(ctx, base.paths))
@@ -560,7 +566,7 @@ def selftest(base: Base) -> Part:
 
 @component(files=["jobs.cfg", "priv/settings-key"])
 def settings_reminders(base: Base) -> None:
-    from kvorum.settings import own_archives, record
+    from kvorum.workflows.config_backup import own_archives, record
 
     store = base.store
     changes = store.on_files("jobs.cfg", "storage.cfg", "priv/settings-key", "priv/restored", "paused-")
@@ -570,20 +576,20 @@ def settings_reminders(base: Base) -> None:
     base.services.checks.add(own_archives.CHECK, own.problems, on=[changes], every_s=own_archives.LOOK_S)
 
 
-@component("settings", "backup.cluster_settings")
+@component("workflows.config_backup", "backup.cluster_settings")
 def settings(base: Base) -> None:
     from kvorum.backup.cluster_settings import ClusterSettings
-    from kvorum.settings.own_archives import OwnArchives
-    from kvorum.settings.saving import Saver
+    from kvorum.workflows.config_backup.own_archives import OwnArchives
+    from kvorum.workflows.config_backup.saving import Saver
 
     own = OwnArchives(base.store, base.storages, base.paths.state)
     saver = base.services.add(Saver, Saver(base.store, base.storages, base.peers, base.machine.root, own))
     base.services.add(ClusterSettings, saver)
 
 
-@component("access.openid")
+@component("api.access.openid")
 def openid(base: Base) -> None:
-    from kvorum.access.openid.provider import Providers
+    from kvorum.api.access.openid.provider import Providers
 
     base.services.add(Providers, Providers())
 
@@ -611,7 +617,7 @@ class LateFilter:
 
     async def admit(self, port: Port) -> None:
         if port.nic.bridge and self._components.is_needed("networks"):
-            from kvorum.sdn.leases import Follower
+            from kvorum.network.sdn.leases import Follower
 
             await self._networks().admit(port.key, port.nic.bridge)
             await self._services.get(Follower).admit(port)
@@ -629,12 +635,12 @@ class LateFilter:
         return self._loader().challenged()
 
     def _loader(self) -> Loader:
-        from kvorum.firewall.loader import Loader
+        from kvorum.network.firewall.loader import Loader
 
         return self._services.get(Loader)
 
     def _networks(self) -> NetworkLoader:
-        from kvorum.sdn.loader import NetworkLoader
+        from kvorum.network.sdn.loader import NetworkLoader
 
         return self._services.get(NetworkLoader)
 
@@ -680,6 +686,6 @@ def starts_at_boot(base: Base, vmid: int) -> bool:
             return False
     if not base.services.get(Components).is_needed("rolling"):
         return True
-    from kvorum.rolling import stored
+    from kvorum.workflows.rolling_update import stored
 
     return stored.starts_at_boot(base.store, vmid)

@@ -14,7 +14,7 @@ from typing import Any
 from aiohttp import web
 from aiohttp.web_protocol import RequestHandler
 
-from kvorum.access import network_of
+from kvorum.api.access import network_of
 from kvorum.server import replies
 from kvorum.server.http_log import RateLimit
 

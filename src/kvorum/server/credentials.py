@@ -11,8 +11,8 @@ from urllib.parse import unquote
 
 from aiohttp import hdrs, web
 
-from kvorum.access import Credentials
-from kvorum.interface import ROOT, Identity
+from kvorum.api.access import Credentials
+from kvorum.api.declaration import ROOT, Identity
 
 COOKIE = "PVEAuthCookie"
 CSRF_HEADER = "CSRFPreventionToken"

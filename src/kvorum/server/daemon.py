@@ -20,8 +20,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.journal import log_to_stderr
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler
+from kvorum.core.systemd.notify import feed_systemd_watchdog, notify
 from kvorum.store import Store, StoreClient
-from kvorum.systemd.notify import feed_systemd_watchdog, notify
 
 log = logging.getLogger(__name__)
 

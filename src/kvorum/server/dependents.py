@@ -6,16 +6,26 @@ import logging
 from collections.abc import Iterable
 from importlib import import_module
 
+from kvorum.api.declaration import Context
 from kvorum.core import loading
 from kvorum.core.dependents import Consequence, Dependent, Effect, Subject, SubjectType, consequences
 from kvorum.core.error_codes import CodedWarning, ErrorCode
-from kvorum.interface import Context
 
 log = logging.getLogger(__name__)
 
-PACKAGES = ("operations", "storage", "backup", "replication", "ha", "sdn", "access", "notifications", "acme")
+PACKAGES = (
+    "guests.operations",
+    "storage",
+    "backup",
+    "replication",
+    "ha",
+    "network.sdn",
+    "api.access",
+    "notifications",
+    "node.acme",
+)
 """The packages that have a module ``dependents``. They are loaded with the first question."""
-_WARNING_THEMSELVES = ("replication", "ha", "acme")
+_WARNING_THEMSELVES = ("replication", "ha", "node.acme")
 """These packages have their own warnings after a change."""
 
 

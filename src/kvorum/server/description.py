@@ -12,12 +12,12 @@ from pathlib import Path
 
 from aiohttp import hdrs, web
 
-import kvorum.interface
-from kvorum.interface import reference
+import kvorum.api.declaration
+from kvorum.api.declaration import reference
 
 DOCUMENT = "/api2/openapi.json"
 PAGES = "/api2/html"
-FILE = Path(kvorum.interface.__file__).with_name("openapi.json")
+FILE = Path(kvorum.api.declaration.__file__).with_name("openapi.json")
 
 _COMMON = {"Cache-Control": "no-cache", "X-Content-Type-Options": "nosniff", "Server": "kvorum"}
 _JSON = {**_COMMON, "Content-Type": "application/json;charset=UTF-8"}

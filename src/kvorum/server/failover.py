@@ -6,41 +6,41 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 
+from kvorum.api.declaration import ROOT, Router
 from kvorum.cluster.qdevice import vote
-from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.loading import load
 from kvorum.core.problems import Problem
 from kvorum.core.reconciler import TICK_S
 from kvorum.core.recovery import Recovery
 from kvorum.core.stopwatches import Stopwatches
+from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.lifecycle.host_boot import HostGuests
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.migration.copies import Copies
+from kvorum.guests.operations.migration.migrations import Migrations
+from kvorum.guests.operations.point_in_time import PointsInTime
+from kvorum.guests.operations.volumes.unfinished import Unfinished
+from kvorum.ha import problems as ha_problems
 from kvorum.ha import service as ha_service
 from kvorum.ha.closing import waits_to_go_off
 from kvorum.ha.daemons.agent import GuestAgent
+from kvorum.ha.daemons.followers import Followers
 from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.daemons.link import SOCKET as LRM_SOCKET
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.ha.outlook import replica_age
 from kvorum.ha.outlook.gap_watch import GapWatch
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gaps
-from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
+from kvorum.ha.settings import replica_age
 from kvorum.ha.status import notices as ha_notices
 from kvorum.ha.status import outage_notices
-from kvorum.ha.status import problems as ha_problems
 from kvorum.ha.status.failures import FailureHistory
 from kvorum.ha.status.reports import LISTENING
-from kvorum.interface import ROOT, Router
-from kvorum.lifecycle.disk_failures import DiskFailures
-from kvorum.lifecycle.host_boot import HostGuests
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
-from kvorum.operations.migration.copies import Copies
-from kvorum.operations.migration.migrations import Migrations
-from kvorum.operations.point_in_time import PointsInTime
-from kvorum.operations.volumes.unfinished import Unfinished
 from kvorum.replication import service as replication_service
 from kvorum.replication.copies import problems as copy_problems
 from kvorum.replication.copies.deletion import Deletion
@@ -298,6 +298,6 @@ def ha(base: Base) -> Part:
 async def _loaded(router: Router) -> AsyncIterator[None]:
     """Imports the rest of what a failover runs, because the node's disk may have failed by then."""
     with suppress(ImportError, OSError):  # the agent must run all the same
-        await router.preload("replication", "operations")
-        await load(*(f"kvorum.{name}.cluster_files" for name in ("ha", "operations", "replication")))
+        await router.preload("replication", "guests.operations")
+        await load(*(f"kvorum.{name}.cluster_files" for name in ("ha", "guests.operations", "replication")))
     yield

@@ -4,20 +4,20 @@ from __future__ import annotations
 
 from collections.abc import AsyncIterator
 
-from kvorum.access.rights.tenants import tenants_of
+from kvorum.api.access.rights.tenants import tenants_of
+from kvorum.api.declaration import TaskLog
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import SUSPENDED
+from kvorum.guests.lifecycle import power
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.lifecycle.host_boot import HostGuests
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.start_order import TENANTS_DOWN_S
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.registry import SUSPENDED
+from kvorum.guests.operations.migration.departure import until_gone
+from kvorum.guests.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.ha.model import FailedDisk
-from kvorum.interface import TaskLog
-from kvorum.lifecycle import power
-from kvorum.lifecycle.disk_failures import DiskFailures
-from kvorum.lifecycle.host_boot import HostGuests
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.start_order import TENANTS_DOWN_S
-from kvorum.operations.migration.departure import until_gone
-from kvorum.operations.migration.migrations import MigrationRequest, Migrations
 from kvorum.replication.copies.failover_runner import Failovers
 
 STOP_S = 60

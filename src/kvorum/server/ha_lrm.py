@@ -14,10 +14,10 @@ from functools import partial
 from typing import TYPE_CHECKING
 
 from kvorum.core.paths import Paths
+from kvorum.core.systemd.descriptors import DescriptorStore
 from kvorum.ha.daemons.early_feeding import EarlyFeeding
 from kvorum.ha.daemons.freezer import Freezer
 from kvorum.ha.daemons.muting import Muting
-from kvorum.systemd.descriptors import DescriptorStore
 
 if TYPE_CHECKING:
     from kvorum.store import Store

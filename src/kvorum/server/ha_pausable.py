@@ -14,30 +14,30 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.container.lxc import unit
-from kvorum.container.running import RunningContainer
-from kvorum.container.volumes import ContainerVolumes, devices
 from kvorum.core import clock
 from kvorum.core.cgroup import CGROUPS
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.paths import Paths
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.configs import parse_config
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.gate import Origin
-from kvorum.guests.running import Running
+from kvorum.guests.container.lxc import unit
+from kvorum.guests.container.running import RunningContainer
+from kvorum.guests.container.volumes import ContainerVolumes, devices
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.model.config.drives import is_cloudinit
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.gate import Origin
+from kvorum.guests.model.running import Running
+from kvorum.guests.qemu.disks import ignores_flushes, uses_page_cache
+from kvorum.guests.qemu.host_resources import scope_of
+from kvorum.guests.qemu.io_errors import IoError
+from kvorum.guests.qemu.process import control_groups
 from kvorum.ha.daemons.freezer import Pausable
 from kvorum.ha.model import type_of, vmid_of
 from kvorum.ha.status.reports import Outage
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.network.links import veth
-from kvorum.qemu.disks import ignores_flushes, uses_page_cache
-from kvorum.qemu.host_resources import scope_of
-from kvorum.qemu.io_errors import IoError
-from kvorum.qemu.process import control_groups
+from kvorum.host_network.links import veth
 from kvorum.storage import StorageError, Storages
 
 _REACHING_ARGS = re.compile(r"(?<!\S)--?(drive|blockdev|hd[a-d]|fsdev|virtfs)\b|vfio|vhost-(user|vdpa|scsi)")

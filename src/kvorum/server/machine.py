@@ -10,17 +10,17 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.access import Realm
+from kvorum.api.access import Realm
 from kvorum.core.errors import KvorumError
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
+from kvorum.core.systemd import Systemd
+from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources, SystemHostResources
+from kvorum.guests.vm.machine.accelerator import Accelerator, KvmTest
+from kvorum.guests.vm.machine.capabilities import BINARY, find_facts
+from kvorum.guests.vm.machine.commandline import NodeFacts
+from kvorum.monitoring.alerts.service import full_name
 from kvorum.notifications.senders import SENDMAIL
-from kvorum.notifications.service import full_name
-from kvorum.qemu.host_resources import HostResources, PlainHostResources, SystemHostResources
-from kvorum.systemd import Systemd
-from kvorum.vm.machine.accelerator import Accelerator, KvmTest
-from kvorum.vm.machine.capabilities import BINARY, find_facts
-from kvorum.vm.machine.commandline import NodeFacts
 
 log = logging.getLogger(__name__)
 

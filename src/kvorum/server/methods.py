@@ -4,9 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.core.dependents import Consequence, Subject, SubjectType
-from kvorum.core.errors import HandledBy, ParameterError
-from kvorum.interface import (
+from kvorum.api.declaration import (
     AnyOf,
     Boolean,
     Context,
@@ -20,8 +18,10 @@ from kvorum.interface import (
     UserPrivilege,
     method,
 )
-from kvorum.interface.permission import authorise
-from kvorum.interface.requirements import Requirement
+from kvorum.api.declaration.permission import authorise
+from kvorum.api.declaration.requirements import Requirement
+from kvorum.core.dependents import Consequence, Subject, SubjectType
+from kvorum.core.errors import HandledBy, ParameterError
 from kvorum.node.version import VERSION, Version
 from kvorum.server import dependents
 from kvorum.store.options import cluster_option

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kvorum.corosync import Configuration, DocumentError
 from kvorum.store import Store
+from kvorum.store.corosync import Configuration, DocumentError
 
 
 def listed_nodes(store: Store) -> dict[str, str]:

@@ -12,7 +12,8 @@ import msgspec
 from aiohttp import hdrs
 from yarl import URL
 
-from kvorum.access import Authentication, NodeCall
+from kvorum.api.access import Authentication, NodeCall
+from kvorum.api.declaration import Caller, Identity, Page, Peers, Router, plain
 from kvorum.core.connection_errors import describe
 from kvorum.core.error_codes import ErrorCode, read_cause
 from kvorum.core.errors import (
@@ -24,7 +25,6 @@ from kvorum.core.errors import (
     PermissionDenied,
     Unreachable,
 )
-from kvorum.interface import Caller, Identity, Page, Peers, Router, plain
 from kvorum.server.certificates import Certificates
 from kvorum.server.credentials import PARAMETERS_HEADER
 from kvorum.server.forward import CONNECT_TIMEOUT_S, NodeForwarder, server_name, unreachable

@@ -11,16 +11,17 @@ from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager
 
 import kvorum.core.lean_aiohttp  # noqa: F401
-from kvorum.access import (
+from kvorum.api.access import (
     AccessAuthority,
     Authentication,
     PamRealm,
     Realm,
 )
+from kvorum.api.declaration import Services
+from kvorum.api.tasks import TaskRunner
 from kvorum.cluster.join.create_join import node_files_at_start
 from kvorum.core.errors import NoQuorum, OutcomeUnknown
 from kvorum.core.paths import Paths
-from kvorum.interface import Services
 from kvorum.server.api import Api
 from kvorum.server.build import build
 from kvorum.server.certificates import Certificates
@@ -32,7 +33,6 @@ from kvorum.server.listen import on_unix_socket
 from kvorum.server.machine import this_machine
 from kvorum.server.peers import HttpsPeers
 from kvorum.store import Store
-from kvorum.tasks import TaskRunner
 
 log = logging.getLogger(__name__)
 

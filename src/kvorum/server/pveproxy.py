@@ -16,11 +16,11 @@ import kvorum.core.lean_aiohttp  # noqa: F401
 # isort: split
 from aiohttp import web
 
-from kvorum.access import AccessAuthority, Authentication, Keys, PamRealm, PveRealm, Realm, Realms
+from kvorum.api.access import AccessAuthority, Authentication, Keys, PamRealm, PveRealm, Realm, Realms
+from kvorum.api.declaration import Caller, NoAudit, NoTasks, Router, Services
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import until
-from kvorum.interface import Caller, NoAudit, NoTasks, Router, Services
 from kvorum.server.api import METRICS, PREFIX, Api
 from kvorum.server.certificates import Certificates
 from kvorum.server.cluster_files import add_file_checks
@@ -89,7 +89,7 @@ def proxy_services(store: Store, authentication: Authentication, realms: Sequenc
                 services.add(kind, kind())
             case "Collector":
                 from kvorum.ha.outlook.prospects import Prospects
-                from kvorum.protection.verdict_reader import Verdicts
+                from kvorum.monitoring.verdict.verdict_reader import Verdicts
 
                 services.add(kind, kind(store, Verdicts(store, services.get(Prospects)), asks_corosync=False))
 

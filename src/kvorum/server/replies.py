@@ -16,11 +16,11 @@ from urllib.parse import quote
 from aiohttp import web
 from multidict import CIMultiDict
 
+from kvorum.api.declaration import Download, Streamed, ViewerFile, success, to_json
 from kvorum.core.error_codes import ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.reconciler import until
 from kvorum.core.waiting import until_first
-from kvorum.interface import Download, Streamed, ViewerFile, success, to_json
 from kvorum.server.sockets import RECHECK_INTERVAL_S
 
 log = logging.getLogger(__name__)

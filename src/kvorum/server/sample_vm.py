@@ -8,11 +8,11 @@ import logging
 from collections.abc import AsyncIterator
 from pathlib import Path
 
+from kvorum.api.declaration import ROOT, Caller, Identity, Router, Services
+from kvorum.api.tasks import TaskRunner
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
-from kvorum.interface import ROOT, Caller, Identity, Router, Services
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.tasks import TaskRunner
+from kvorum.guests.lifecycle.manager import GuestManager
 
 log = logging.getLogger(__name__)
 

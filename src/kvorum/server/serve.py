@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import AsyncExitStack, contextmanager
 from pathlib import Path
 
-from kvorum.access import GeneratedPassword, PamRealm, Realm, stored_password
+from kvorum.api.access import GeneratedPassword, PamRealm, Realm, stored_password
 from kvorum.core.errors import KvorumError
 from kvorum.core.journal import log_to_stderr
 from kvorum.core.paths import Paths, default_directory

@@ -7,21 +7,21 @@ import contextlib
 from collections.abc import Mapping
 from functools import partial
 
+from kvorum.api.declaration import ROOT
 from kvorum.core import programs
 from kvorum.core.problems import Severity
 from kvorum.core.reconciler import running
 from kvorum.core.small_files import value_in
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.closing import Closing
-from kvorum.interface import ROOT
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.monitoring.problems import notices, report
+from kvorum.monitoring.verdict import backup_lists
 from kvorum.node.services import ServiceControl
 from kvorum.node.sleep.alarms import Alarms
 from kvorum.node.sleep.own_absence import Host, OwnAbsence
 from kvorum.node.sleep.waker import Waker
 from kvorum.node.updates.apt import Apt
 from kvorum.notifications.conditions import Conditions
-from kvorum.problems import notices, report
-from kvorum.protection import backup_lists
 from kvorum.server.activation import Base, Components, Part
 
 _ZPOOL_S = 15.0
@@ -100,7 +100,7 @@ class _Features:
     def is_updating(self) -> bool:
         if not self._components.is_needed("rolling"):
             return False
-        from kvorum.rolling import stored
+        from kvorum.workflows.rolling_update import stored
 
         return (record := stored.read_usable(self._store)) is not None and not record.is_over
 

@@ -17,10 +17,10 @@ from typing import Any
 import aiohttp
 from aiohttp import WSMsgType, hdrs, web
 
+from kvorum.api.declaration import WebSocket, WebSocketHandler
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import until
 from kvorum.core.waiting import until_first
-from kvorum.interface import WebSocket, WebSocketHandler
 
 MAX_MESSAGE_BYTES = 4 << 20
 HEARTBEAT_S = 30.0

@@ -15,17 +15,17 @@ import ssl
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import asynccontextmanager, suppress
 
-from kvorum.access import AccessAuthority, Authentication, Keys, SpiceTicket
+from kvorum.api.access import AccessAuthority, Authentication, Keys, SpiceTicket
+from kvorum.api.declaration import Services
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.spice_names import PROXY_PORT
-from kvorum.interface import Services
+from kvorum.core.systemd.activation import inherited
 from kvorum.server.certificates import Certificates
 from kvorum.server.daemon import main
 from kvorum.server.node_addresses import listed_nodes
 from kvorum.server.spice.proxy import SpiceProxy
 from kvorum.store import Store
-from kvorum.systemd.activation import inherited
 
 log = logging.getLogger(__name__)
 

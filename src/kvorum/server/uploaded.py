@@ -12,9 +12,9 @@ from collections.abc import AsyncIterator
 import aiohttp
 from aiohttp import BodyPartReader, MultipartReader, web
 
+from kvorum.api.declaration import Pairs, Upload
 from kvorum.core.connection_errors import excerpt
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Pairs, Upload
 
 CHUNK_BYTES = 64 << 10
 FIELD_BYTES = 64 << 10

@@ -6,7 +6,7 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 
-from kvorum.access.objects import Removal
+from kvorum.api.access.objects import Removal
 from kvorum.core.entry_checks import Known, Named, Speller, check_layout, missing, no_value, unknown_key
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import visible

@@ -6,9 +6,9 @@ import asyncio
 import contextlib
 from collections.abc import Iterable
 
+from kvorum.api.declaration import Context, Peers
 from kvorum.core.dependents import Dependent, Effect, Subject, SubjectType
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Context, Peers
 from kvorum.storage.named_by import COPIES
 from kvorum.storage.storages import Storages
 

@@ -7,7 +7,7 @@ from collections.abc import Collection
 
 import psutil
 
-from kvorum.interface import ROOT, Context
+from kvorum.api.declaration import ROOT, Context
 from kvorum.storage.fetch import AddressFilter, allow_any_address
 
 

@@ -20,9 +20,9 @@ import msgspec
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog, ReportError
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Thing
 from kvorum.core.recovery import Finisher, Pending, Urgency
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import OnReserve

@@ -29,9 +29,9 @@ from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar, final
 
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep.permit import Permit, Thing
 from kvorum.core.problems import Problem
 from kvorum.core.reconciler import until
-from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import own_mounts
 from kvorum.storage.entry import KindDeclaration, StorageEntry
 from kvorum.storage.errors import NoVolume, StorageError

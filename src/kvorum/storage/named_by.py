@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import re
 
-from kvorum.access import objects
-from kvorum.interface import Context
+from kvorum.api.access import objects
+from kvorum.api.declaration import Context
 
 COPIES = ("replica", "last-state")
 

@@ -10,8 +10,8 @@ import re
 
 import msgspec
 
-from kvorum.keep import rules
-from kvorum.keep.permit import NOTHING, Permit, Thing
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import NOTHING, Permit, Thing
 from kvorum.storage.entry import StorageEntry
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.server import PORT

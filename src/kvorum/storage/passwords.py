@@ -7,7 +7,7 @@ Passwords are never in storage.cfg.
 
 from __future__ import annotations
 
-from kvorum.keep.permit import Permit, Thing
+from kvorum.core.keep.permit import Permit, Thing
 from kvorum.storage.entry import StorageEntry
 from kvorum.store import Delete, Operation, Store, Write
 

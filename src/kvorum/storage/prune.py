@@ -12,7 +12,7 @@ from typing import TypeVar
 
 from kvorum.core import property_string
 from kvorum.core.errors import ParameterError
-from kvorum.keep.periods import PERIODS
+from kvorum.core.keep.periods import PERIODS
 
 RULES = ("keep-all", "keep-last", *PERIODS)
 FORM = rf"keep-all=[01]|(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}}(?:,(?:{'|'.join(RULES[1:])})=[0-9]{{1,4}})*"

@@ -7,11 +7,11 @@ data of all VMs, including the earlier ones.
 
 from __future__ import annotations
 
+from kvorum.api.declaration import Context
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.interface import Context
 from kvorum.storage import identities, names, prune
 from kvorum.storage.errors import NoVolume
 from kvorum.storage.model import Volume

@@ -23,8 +23,8 @@ from pathlib import Path
 from typing import Literal
 
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep.permit import Permit, Thing
 from kvorum.core.reconciler import Signal
-from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import names
 from kvorum.storage.backup_readers import BackupReaders
 from kvorum.storage.claims import FOREIGN_SNAPSHOT, Claim, Claimant, Strength, VolumeNeeded, frozen

@@ -19,9 +19,9 @@ from kvorum.store.api import (
 from kvorum.store.cluster_log import ClusterLog, Severity, log_entries
 from kvorum.store.edits import Edit, edit_file, edit_files
 from kvorum.store.ipc.client import StoreClient
-from kvorum.store.ipc.messages import Revision
 from kvorum.store.names import is_private
 from kvorum.store.rename_marker import RENAMING, marker_text
+from kvorum.store.revision import Revision
 
 __all__ = [
     "RENAMING",

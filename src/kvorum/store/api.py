@@ -23,7 +23,7 @@ from kvorum.core.errors import Conflict, KvorumError
 
 if TYPE_CHECKING:
     from kvorum.core.reconciler import Source
-    from kvorum.store.ipc.messages import Revision
+    from kvorum.store.revision import Revision
 
 
 VALUE_BYTES = 32 * 1024

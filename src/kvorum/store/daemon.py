@@ -25,6 +25,7 @@ from msgspec.structs import replace
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.journal import log_to_stderr
 from kvorum.core.paths import Paths
+from kvorum.core.systemd import feed_systemd_watchdog, notify
 from kvorum.store.api import MakeDirectory, Member
 from kvorum.store.disk.folder import TEMPORARY_ERRORS
 from kvorum.store.group.group import Group, LocalGroup
@@ -34,7 +35,6 @@ from kvorum.store.protocol.messages import Ballot
 from kvorum.store.rename_marker import RENAMING, listed_name
 from kvorum.store.replica_driver import ReplicaDriver
 from kvorum.store.tuning.without_trio import without_trio
-from kvorum.systemd import feed_systemd_watchdog, notify
 
 log = logging.getLogger(__name__)
 

@@ -5,9 +5,9 @@ Whoever writes such a value also records it, in the same transaction::
     edit.write(path, text_with_verify_0)
     openings.record(edit, REALM, "corp")
 
-A package declares a ``Kind``, and adds it to ``KINDS`` in ``problems/openings.py``. One problem then lists
-the entries, and one command closes them. What a user has set is never recorded, and so never listed. An
-entry ends when somebody changes its setting.
+A package declares a ``Kind``, and adds it to ``KINDS`` in ``monitoring/problems/openings.py``. One problem
+then lists the entries, and one command closes them. What a user has set is never recorded, and so never
+listed. An entry ends when somebody changes its setting.
 """
 
 from __future__ import annotations

@@ -24,8 +24,8 @@ import three_nodes
 from three_nodes import ThreeNodes, running_cluster
 
 from kvorum.core.background import cancelled_on_exit
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.systemd import Systemd
+from kvorum.core.systemd import Systemd
+from kvorum.guests.lifecycle.manager import GuestManager
 
 IMAGES, BRIDGE, NETWORK = sys.argv[1], "vmbr9", "198.51.100"
 DATABASE, WEB, PASSWORD = 201, 202, "only-for-this-test"

@@ -11,8 +11,8 @@ from pathlib import Path
 from ceph_cluster import Ceph, running_ceph
 from lab_cluster import NODES, Cluster
 
-from kvorum.lab import plan, rootfs
-from kvorum.lab.commands import find_deb
+from kvorum.devtools.lab import plan, rootfs
+from kvorum.devtools.lab.commands import find_deb
 from kvorum.storage.kinds.rbd.client import PACKAGES
 
 STORAGE = "ceph"

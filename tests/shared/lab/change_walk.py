@@ -16,7 +16,7 @@ from change_cases import Case
 from held import arm, held, hold_daemons
 from lab_cluster import FINGERPRINT, Cluster, address
 
-from kvorum.lab import LabError
+from kvorum.devtools.lab import LabError
 
 CONSISTENT_S = 120.0
 """The time limit for the nodes to become consistent after the fault has ended."""

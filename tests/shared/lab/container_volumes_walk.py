@@ -19,17 +19,17 @@ from typing import IO
 
 from memory_store import MemoryStore
 
-from kvorum.container import inside
-from kvorum.container.volumes import ContainerVolumes, devices, ext4, freezing, problems, service
-from kvorum.container.volumes.attachment import Attachment
-from kvorum.container.volumes.views import Export, Views
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.operations.point_in_time import running
-from kvorum.qemu import host_resources
-from kvorum.qemu.process import Identity
-from kvorum.qemu.tracking.tracker import Tracker
+from kvorum.guests.container import inside
+from kvorum.guests.container.volumes import ContainerVolumes, devices, ext4, freezing, problems, service
+from kvorum.guests.container.volumes.attachment import Attachment
+from kvorum.guests.container.volumes.views import Export, Views
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.operations.point_in_time import running
+from kvorum.guests.qemu import host_resources
+from kvorum.guests.qemu.process import Identity
+from kvorum.guests.qemu.tracking.tracker import Tracker
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
 

@@ -30,7 +30,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from kvorum.corosync import Cfg, Cmap, CorosyncError, Quorum
+from kvorum.store.corosync import Cfg, Cmap, CorosyncError, Quorum
 
 _CLONE_NEWNET = 0x40000000
 _LIBC = ctypes.CDLL(None, use_errno=True)

@@ -14,13 +14,13 @@ from pathlib import Path
 
 from vnet_packets import OUTSIDE, Machine, Site, is_blocked, own_mounts, private, seen_as
 
-from kvorum.network import kernel
-from kvorum.network.host import NetworkHost
-from kvorum.network.steps import Running
-from kvorum.network.vnets.forwards import Forward
+from kvorum.host_network import kernel
+from kvorum.host_network.host import NetworkHost
+from kvorum.host_network.steps import Running
+from kvorum.host_network.vnets.forwards import Forward
+from kvorum.network.sdn import dnsmasq
+from kvorum.network.sdn.plan import Bridge
 from kvorum.node.iptables import needs
-from kvorum.sdn import dnsmasq
-from kvorum.sdn.plan import Bridge
 
 
 def start_filters(node: Machine, folder: Path) -> None:

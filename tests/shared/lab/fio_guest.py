@@ -16,11 +16,11 @@ import tempfile
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.lab import image
-from kvorum.lab.cache import cache_dir, cached_folder
-from kvorum.lab.guest import disk, initramfs
-from kvorum.lab.guest.packages import Apt, run
-from kvorum.lab.guest.tools import TIMEOUT_S, Tools
+from kvorum.devtools.lab import image
+from kvorum.devtools.lab.cache import cache_dir, cached_folder
+from kvorum.devtools.lab.guest import disk, initramfs
+from kvorum.devtools.lab.guest.packages import Apt, run
+from kvorum.devtools.lab.guest.tools import TIMEOUT_S, Tools
 
 DISKS = {"scsi0": "boot.qcow2", "scsi1": "data.qcow2"}
 _DATA_SIZE = "16G"

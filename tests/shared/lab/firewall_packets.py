@@ -26,13 +26,13 @@ from pathlib import Path
 
 from kvorum.core import netlink
 from kvorum.core.paths import Paths
-from kvorum.firewall import connections, nft
-from kvorum.firewall.chains import Card, Needs, card_chains, node_chains
-from kvorum.firewall.kernel import Kernel
-from kvorum.firewall.last_good import Chooser, Texts
-from kvorum.firewall.model import ICMP, ICMPV6, TCP, UDP, Action, Direction
-from kvorum.firewall.steps import Chain, Packet
-from kvorum.firewall.values import network
+from kvorum.network.firewall import connections, nft
+from kvorum.network.firewall.chains import Card, Needs, card_chains, node_chains
+from kvorum.network.firewall.kernel import Kernel
+from kvorum.network.firewall.last_good import Chooser, Texts
+from kvorum.network.firewall.model import ICMP, ICMPV6, TCP, UDP, Action, Direction
+from kvorum.network.firewall.steps import Chain, Packet
+from kvorum.network.firewall.values import network
 
 IN, OUT = Direction.IN, Direction.OUT
 NEW_NETWORK, NEW_MOUNTS = 0x4000_0000, 0x2_0000
@@ -410,8 +410,8 @@ def frames() -> None:
 
 def rejections() -> None:
     """A remembered REJECT holds neither for another guest with the same address, nor for new rules."""
-    from kvorum.firewall.plan import Part, Plan
-    from kvorum.firewall.tables import Tables
+    from kvorum.network.firewall.plan import Part, Plan
+    from kvorum.network.firewall.tables import Tables
 
     (world, links), loading = bridge_with_cards(), Loading()
     cards = {f"tap100i{n}": Card(100 + n, "net0", MACS[n]) for n in (0, 1)}
@@ -533,12 +533,12 @@ async def daemon() -> None:
 
     from memory_store import MemoryStore
 
-    from kvorum.container.lxc import cards
     from kvorum.core.guest_errors import GuestError
-    from kvorum.firewall import loader as loader_module
-    from kvorum.firewall import packet_log, stored
-    from kvorum.firewall.loader import Loader, State
-    from kvorum.guests.container_config import Card as ContainerCard
+    from kvorum.guests.container.lxc import cards
+    from kvorum.guests.model.container_config import Card as ContainerCard
+    from kvorum.network.firewall import loader as loader_module
+    from kvorum.network.firewall import packet_log, stored
+    from kvorum.network.firewall.loader import Loader, State
 
     async def soon(condition: Callable[[], object], what: str) -> None:
         await asyncio.to_thread(until, condition, what)
@@ -597,13 +597,13 @@ async def defaults() -> None:
 
     from memory_store import MemoryStore
 
-    from kvorum.firewall import stored
-    from kvorum.firewall.loader import Loader
-    from kvorum.firewall.plan import ports_of
-    from kvorum.guests.vm_config import VmConfig
-    from kvorum.problems import openings
+    from kvorum.guests.model.vm_config import VmConfig
+    from kvorum.monitoring.problems import openings
+    from kvorum.network.firewall import stored
+    from kvorum.network.firewall.loader import Loader
+    from kvorum.network.firewall.plan import ports_of
     from kvorum.store import Edit, edit_files
-    from kvorum.upgrade.service import Upgrade
+    from kvorum.workflows.upgrade.service import Upgrade
 
     (world, cards), on = bridge_with_cards(), "[OPTIONS]\nenable: 1\n"
     quiet_pair("eth0", "provider", MACS[0])

@@ -3,7 +3,7 @@
 The guest, including its disks' contents, must be in the old or the new state, and it must start. Leftovers
 must be removed automatically, and a retry must work.
 
-The store and the images are on two separate disks that lose unsynced writes (``kvorum.lab.lossy``). So
+The store and the images are on two separate disks that lose unsynced writes (``devtools/lab/lossy.py``). So
 syncing one disk does not save the writes to the other.
 """
 
@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from held import GUESTS, arm, held, hold_daemons
 from lab_cluster import Cluster
 
-from kvorum.lab import LabError
+from kvorum.devtools.lab import LabError
 
 NODE = "n1"
 CONSISTENT_S = 60.0
@@ -32,7 +32,8 @@ Before=pvedaemon.service
 [Service]
 Type=exec
 ExecStartPre=/usr/bin/mkdir -p /var/lib/walk/disk /mnt/walk
-ExecStart=/bin/sh -c 'exec /usr/lib/kvorum/bin/python -I -m kvorum.lab.lossy /var/lib/walk/disk /mnt/walk 1'
+ExecStart=/bin/sh -c 'exec /usr/lib/kvorum/bin/python -I -m kvorum.devtools.lab.lossy \
+/var/lib/walk/disk /mnt/walk 1'
 ExecStartPost=/bin/sh -c 'until mountpoint -q /mnt/walk; do sleep 0.05; done'
 ExecStartPost=/usr/bin/mkdir -p /mnt/walk/one /mnt/walk/two
 ExecStartPost=/bin/chmod 0711 /mnt/walk /mnt/walk/one /mnt/walk/two

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from kvorum.lab import LabError
+from kvorum.devtools.lab import LabError
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster

@@ -18,13 +18,13 @@ sys.path.insert(0, str(Path(__file__).parent))  # Python runs in isolated mode (
 
 from held_daemon import CONTROL_DIR, reach
 
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.clone import clone, running
-from kvorum.operations.disk_move import mirror, move
-from kvorum.operations.snapshots import memory
-from kvorum.operations.snapshots.disks import Disks
-from kvorum.operations.vm.hibernate import hibernation
-from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.clone import clone, running
+from kvorum.guests.operations.disk_move import mirror, move
+from kvorum.guests.operations.snapshots import memory
+from kvorum.guests.operations.snapshots.disks import Disks
+from kvorum.guests.operations.vm.hibernate import hibernation
+from kvorum.guests.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Delete, Rename, Write
 from kvorum.store.ipc.client import StoreClient

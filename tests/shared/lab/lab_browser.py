@@ -17,7 +17,7 @@ from lab_cluster import address
 from page_steps import open_every_task_log
 from playwright.sync_api import Error, Page, expect, sync_playwright
 
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 PORT = 8006
 

@@ -14,9 +14,9 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
-from kvorum.lab import Lab, LabError
-from kvorum.lab.commands import cached_roots, find_deb
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, LabError
+from kvorum.devtools.lab.commands import cached_roots, find_deb
+from kvorum.devtools.lab.plan import Plan
 
 SCRIPTS = Path(__file__).parent
 """The folder of the scripts that tests run inside lab machines."""

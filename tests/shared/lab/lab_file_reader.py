@@ -10,7 +10,7 @@ from urllib.parse import urlencode
 
 from lab_packages import download
 
-from kvorum.lab import Lab, rootfs
+from kvorum.devtools.lab import Lab, rootfs
 
 PACKAGE = "libguestfs0t64"
 _DOWNLOAD = """

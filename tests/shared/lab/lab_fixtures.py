@@ -29,8 +29,8 @@ from lab_tools.vm_image import VmImage
 from store_face import MountedStore, mounted_store
 
 from kvorum.core.errors import KvorumError
-from kvorum.lab import Lab, LabError, needs
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, LabError, needs
+from kvorum.devtools.lab.plan import Plan
 
 _REPAIR = pytest.StashKey[Callable[[], None]]()
 """Makes the shared lab healthy again. It is set while that lab is up."""

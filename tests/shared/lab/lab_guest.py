@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from lab_cluster import SHARED
 
-from kvorum.lab.image import build
+from kvorum.devtools.lab.image import build
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster

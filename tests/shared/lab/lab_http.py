@@ -11,7 +11,7 @@ from typing import Any
 
 import aiohttp
 
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 _CLOSE_S = 40.0
 """The time limit for all sockets to close. asyncio waits up to 30 s for the peer's TLS shutdown."""

@@ -15,8 +15,8 @@ from typing import Any
 
 from lab_cluster import NODES, SHARED, Cluster, address
 
-from kvorum.lab import templates
-from kvorum.lab.image import build
+from kvorum.devtools.lab import templates
+from kvorum.devtools.lab.image import build
 
 ROUTER, OUTSIDE = "198.18.10.201", "198.18.20.1"
 BUSYBOX = "/usr/local/bin/busybox"

@@ -7,7 +7,7 @@ import subprocess
 import tempfile
 from pathlib import Path
 
-from kvorum.lab import Lab, rootfs
+from kvorum.devtools.lab import Lab, rootfs
 
 
 def download(lab: Lab, machine: str, *packages: str) -> list[str]:

@@ -9,8 +9,8 @@ from contextlib import suppress
 
 from lab_cluster import Cluster
 
+from kvorum.devtools.lab import LabError
 from kvorum.ha.fencing.timing import Timing
-from kvorum.lab import LabError
 
 VMID = 890
 DAEMONS = ("pve-ha-lrm", "pve-ha-crm")

@@ -6,7 +6,7 @@ import hashlib
 
 from lab_file_reader import install
 
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 TOOLS = ("python3-guestfs", "libguestfs-xfs")
 """The packages that make the disks. The node must have been offered them."""

@@ -16,9 +16,9 @@ from dataclasses import dataclass
 
 from lab_cluster import overridden
 
-from kvorum.lab import Lab, image, templates
-from kvorum.lab.guest.disk import BOOT_OFFSET_BYTES
-from kvorum.lab.guest.ring import address_of
+from kvorum.devtools.lab import Lab, image, templates
+from kvorum.devtools.lab.guest.disk import BOOT_OFFSET_BYTES
+from kvorum.devtools.lab.guest.ring import address_of
 
 LIMIT_S = 3000.0
 GUEST_FILES = "/usr/local/share/test-guest"

@@ -12,8 +12,8 @@ from counting_guest import DISK_BYTES, write_image
 from lab_cluster import Cluster
 from write_witness import Witness
 
-from kvorum.lab import Lab, LabError
-from kvorum.lab.demo import SHARED_MOUNT
+from kvorum.devtools.lab import Lab, LabError
+from kvorum.devtools.lab.demo import SHARED_MOUNT
 
 DISKS = 2
 DEADLINE_S = 180

@@ -7,7 +7,7 @@ import select
 import subprocess
 from collections.abc import Sequence
 
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 CTRL_C = "\x03"
 

@@ -15,7 +15,7 @@ from lab_cluster import Cluster, address
 from lab_terminal import converse
 from manual import ROOT, Shown, commands, missing_line
 
-from kvorum.lab import Lab, image, plan
+from kvorum.devtools.lab import Lab, image, plan
 
 PAGE = ROOT / "docs/tutorial.md"
 MACHINES = {"n1": "n1", "n2": "n2", "vote": "p1"}

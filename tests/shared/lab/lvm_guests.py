@@ -19,9 +19,9 @@ from urllib.parse import quote
 import three_nodes
 from three_nodes import ThreeNodes, running_cluster, until
 
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration import arrival, preparation, transfer
-from kvorum.operations.volumes import unfinished
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.migration import arrival, preparation, transfer
+from kvorum.guests.operations.volumes import unfinished
 from kvorum.storage import Storages, space, stray_ids
 from kvorum.storage import service as storage_service
 from kvorum.storage import storages as storages_module

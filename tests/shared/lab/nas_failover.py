@@ -27,21 +27,22 @@ import kvorum
 from kvorum.core import features
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config.changes import ConfigChange
-from kvorum.guests.fit import Verdict
-from kvorum.guests.registry import config_path
-from kvorum.guests.status import statistics
+from kvorum.guests.lifecycle.recalls import Recalls
+from kvorum.guests.model.config.changes import ConfigChange
+from kvorum.guests.model.fit import Verdict
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.status import statistics
+from kvorum.guests.operations.clone.plan import CloneOptions
+from kvorum.guests.operations.disk_move.move import Mover
+from kvorum.guests.operations.disk_move.options import DiskMoveOptions
+from kvorum.guests.operations.migration.copies import Copies
+from kvorum.guests.operations.migration.departure import until_gone
+from kvorum.guests.operations.migration.options import MigrationOptions
+from kvorum.guests.operations.migration.source import Migration, Services
+from kvorum.guests.operations.vm.change import Changes
+from kvorum.guests.vm.machine import starter
 from kvorum.ha.daemons import takeover
 from kvorum.ha.manager.round import Lock, Takeover
-from kvorum.lifecycle.recalls import Recalls
-from kvorum.operations.clone.plan import CloneOptions
-from kvorum.operations.disk_move.move import Mover
-from kvorum.operations.disk_move.options import DiskMoveOptions
-from kvorum.operations.migration.copies import Copies
-from kvorum.operations.migration.departure import until_gone
-from kvorum.operations.migration.options import MigrationOptions
-from kvorum.operations.migration.source import Migration, Services
-from kvorum.operations.vm.change import Changes
 from kvorum.storage import Storages, mounts, opened
 from kvorum.storage.host import programs
 from kvorum.storage.images import image_locks
@@ -50,7 +51,6 @@ from kvorum.storage.kinds.network import directory
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.store import File, Member, Membership, Rename
-from kvorum.vm.machine import starter
 
 PROTOCOL = sys.argv[1]
 IS_SMB = PROTOCOL == "smb"

@@ -13,10 +13,10 @@ from unittest import mock
 from memory_store import MemoryStore
 from permits import ANYTHING
 
+from kvorum.api.declaration import Context, Identity, Services, Work
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.recovery import DaemonLog
-from kvorum.interface import Context, Identity, Services, Work
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.health import Health
 from kvorum.node.disks.tools import DiskError, Tools

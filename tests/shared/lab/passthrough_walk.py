@@ -16,11 +16,11 @@ from memory_store import MemoryStore
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
 from kvorum.core.small_files import value_in
-from kvorum.lifecycle.vm import usb_watch
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.qemu import inquiry
-from kvorum.vm.machine import plug, starter
-from kvorum.vm.passthrough import host_devices, sysfs
+from kvorum.guests.lifecycle.vm import usb_watch
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.qemu import inquiry
+from kvorum.guests.vm.machine import plug, starter
+from kvorum.guests.vm.passthrough import host_devices, sysfs
 
 EDU, NVME, CARD, SPARE_CARD, PAIR = (f"0000:00:{slot}.0" for slot in ("10", "11", "12", "13", "15"))
 SLOW_S = 300.0  # an emulated processor is slow

@@ -21,10 +21,12 @@ import counting_guest
 import guests_world
 from memory_store import MemoryStore
 
-from kvorum.container.volumes import ContainerVolumes, devices
 from kvorum.core.cgroup import CGROUPS, Cgroup
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.registry import config_path
+from kvorum.core.systemd.descriptors import DescriptorStore
+from kvorum.guests.container.volumes import ContainerVolumes, devices
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.vm.machine import starter
 from kvorum.ha.daemons.freezer import Freezer, Onset, Pausable
 from kvorum.ha.daemons.muting import Muting
 from kvorum.ha.status.reports import Outage
@@ -33,8 +35,6 @@ from kvorum.storage import mounts, opened
 from kvorum.storage.kind import ignore_reservation
 from kvorum.storage.kinds.network import directory
 from kvorum.storage.passwords import paths_of
-from kvorum.systemd.descriptors import DescriptorStore
-from kvorum.vm.machine import starter
 
 STORAGES = {
     "nfs3": ("nfs", "export /srv/nas/nfs3", "options vers=3"),

@@ -13,9 +13,9 @@ from pathlib import Path
 
 from container_files import make_tree
 
-from kvorum.container.inside.standard import PACKAGES
-from kvorum.lab import rootfs
-from kvorum.lab.cache import cache_dir, cached_folder
+from kvorum.devtools.lab import rootfs
+from kvorum.devtools.lab.cache import cache_dir, cached_folder
+from kvorum.guests.container.inside.standard import PACKAGES
 
 NAME = "debian-13-standard_1_amd64.tar.zst"
 GENERATOR = "/etc/systemd/system-generators/lxc"

@@ -15,11 +15,11 @@ import sys
 from collections.abc import Mapping
 from pathlib import Path
 
+from kvorum.api.declaration import Peers
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.join.create_join import cluster_on
 from kvorum.core.errors import Unreachable
 from kvorum.core.paths import Paths
-from kvorum.interface import Peers
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store

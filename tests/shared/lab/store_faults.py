@@ -15,7 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, replace
 
 from kvorum.core.errors import KvorumError
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 DAEMONS = ("corosync", "pve-cluster", "pvedaemon", "pveproxy")
 LONGEST_S = 15.0

@@ -17,7 +17,7 @@ from lab_replication import sent_mib
 from lab_volumes import path_of
 from upgrade_world import LAST_RELEASE, World, checkout, install, logged_in, released, running_version
 
-from kvorum.lab import Lab
+from kvorum.devtools.lab import Lab
 
 FIRST, LAST_STATE, AFTER_FAILOVER, LOST = 1, 3, 4, 255
 """Marks. ``LAST_STATE`` and ``LOST`` are never replicated."""

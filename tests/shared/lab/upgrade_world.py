@@ -21,11 +21,11 @@ from lab_cluster import NODES, SHARED, Cluster, address
 from lab_guest import wait_count
 from lab_volumes import path_of
 
-from kvorum.lab.commands import find_deb
-from kvorum.lab.demo import DemoCluster, Demonstration
-from kvorum.lab.image import build
-from kvorum.lab.plan import OFFERED, PACKAGES
-from kvorum.lab.rootfs import cached_root, dependencies
+from kvorum.devtools.lab.commands import find_deb
+from kvorum.devtools.lab.demo import DemoCluster, Demonstration
+from kvorum.devtools.lab.image import build
+from kvorum.devtools.lab.plan import OFFERED, PACKAGES
+from kvorum.devtools.lab.rootfs import cached_root, dependencies
 
 RELEASES = re.findall(r"(?m)^([\d.]+) ", (Path(__file__).parents[3] / "packaging/releases").read_text())
 LAST_RELEASE = f"kvorum_{RELEASES[-1]}_amd64.deb"

@@ -24,22 +24,22 @@ from pathlib import Path
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.own_interfaces import PASSING_LABEL
-from kvorum.firewall import connections, nft, vnets
-from kvorum.firewall.chains import Card, Needs, card_chains, forward_chains
-from kvorum.firewall.kernel import run_nft
-from kvorum.firewall.last_good import Chooser, Texts
-from kvorum.firewall.model import TCP, UDP, Action
-from kvorum.firewall.plan import Compiler
-from kvorum.firewall.steps import Packet, single
-from kvorum.network import kernel
-from kvorum.network.links import tap, vlan
-from kvorum.network.links.nic import Nic
-from kvorum.network.vnets import config, model, stored, values
-from kvorum.network.vnets.forwards import Forward
-from kvorum.network.vnets.ipam import Lease, Leases
-from kvorum.sdn import checks, host, plan
-from kvorum.sdn.kernel import Kernel
-from kvorum.sdn.links import occupied
+from kvorum.host_network import kernel
+from kvorum.host_network.links import tap, vlan
+from kvorum.host_network.links.nic import Nic
+from kvorum.host_network.vnets import config, model, stored, values
+from kvorum.host_network.vnets.forwards import Forward
+from kvorum.host_network.vnets.ipam import Lease, Leases
+from kvorum.network.firewall import connections, nft, vnets
+from kvorum.network.firewall.chains import Card, Needs, card_chains, forward_chains
+from kvorum.network.firewall.kernel import run_nft
+from kvorum.network.firewall.last_good import Chooser, Texts
+from kvorum.network.firewall.model import TCP, UDP, Action
+from kvorum.network.firewall.plan import Compiler
+from kvorum.network.firewall.steps import Packet, single
+from kvorum.network.sdn import checks, host, plan
+from kvorum.network.sdn.kernel import Kernel
+from kvorum.network.sdn.links import occupied
 
 NEW_NETWORK, NEW_MOUNTS = 0x4000_0000, 0x2_0000
 LIBC = ctypes.CDLL(None, use_errno=True)

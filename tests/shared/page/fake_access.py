@@ -9,7 +9,13 @@ from urllib.parse import quote, unquote
 from aiohttp import web
 from fake_world import PASSWORD, WORLD, Json, World, answer_with, data, refuse
 
-from kvorum.access.webauthn import RelyingParty, creation_options, new_key, request_options, verify_assertion
+from kvorum.api.access.webauthn import (
+    RelyingParty,
+    creation_options,
+    new_key,
+    request_options,
+    verify_assertion,
+)
 from kvorum.core.errors import AuthenticationError
 
 SITE = RelyingParty("localhost", "Kvorum")

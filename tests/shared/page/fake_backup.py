@@ -8,11 +8,11 @@ import fake_rights
 from aiohttp import web
 from fake_world import GIB, WORLD, Json, data
 
+from kvorum.api.declaration.encode import plain
 from kvorum.backup.jobs import by_hand
 from kvorum.backup.jobs.coverage import covered
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.core.sections import Section
-from kvorum.interface.encode import plain
 
 
 async def make(request: web.Request) -> web.Response:

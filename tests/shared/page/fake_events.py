@@ -13,7 +13,7 @@ from fake_cluster import resource_rows
 from fake_problems import problem_rows
 from fake_world import WORLD, Json, World, refuse
 
-from kvorum.interface import plain
+from kvorum.api.declaration import plain
 
 State = dict[tuple[str, str], Json]
 

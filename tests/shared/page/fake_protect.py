@@ -11,20 +11,20 @@ import fake_verdicts
 from aiohttp import web
 from fake_world import GIB, WORLD, World, data
 
+from kvorum.api.declaration import plain
 from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import parse
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Code, Findings, Node, Verdict, Way, local_disks
-from kvorum.interface import plain
-from kvorum.placement.guest import needs_of
-from kvorum.protection.setup.budget import Room
-from kvorum.protection.setup.facts import ClusterFacts, GuestFacts, Storage, Surveyed
-from kvorum.protection.setup.model import PARTS, Backup, Choices, Plan, Step
-from kvorum.protection.setup.plan import plan
-from kvorum.protection.setup.planning import findings_of
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import Code, Findings, Node, Verdict, Way, local_disks
+from kvorum.guests.placement.guest import needs_of
 from kvorum.replication.records.config import Job
 from kvorum.storage.model import StorageStatus
+from kvorum.workflows.protect.budget import Room
+from kvorum.workflows.protect.facts import ClusterFacts, GuestFacts, Storage, Surveyed
+from kvorum.workflows.protect.model import PARTS, Backup, Choices, Plan, Step
+from kvorum.workflows.protect.plan import plan
+from kvorum.workflows.protect.planning import findings_of
 
 FREE_GIB = 60
 

@@ -6,7 +6,7 @@ import msgspec
 from aiohttp import web
 from fake_world import WORLD, Json, data
 
-from kvorum.selftest.report import Place
+from kvorum.workflows.selftest.report import Place
 
 ROWS = [
     Place("run", "pve", "local").row("ran", ms=1.2),

@@ -9,13 +9,13 @@ import msgspec
 from aiohttp import web
 from fake_world import WORLD, Json, World, answer_with, data
 
+from kvorum.api.declaration.encode import plain
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.configs import parse_config
-from kvorum.interface.encode import plain
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.configs import parse_config
 from kvorum.storage.model import Volume
-from kvorum.timeline import model, plan
+from kvorum.workflows.timeline import model, plan
 
 FILES = {"/": [("notes.txt", "f"), ("etc", "d")], "etc": [("<b>hosts", "f"), ("localtime", "l")]}
 

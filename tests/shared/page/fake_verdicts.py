@@ -16,12 +16,12 @@ from kvorum.backup.jobs.overdue import BackupState
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.findings import Finding
 from kvorum.core.sections import Section
-from kvorum.guests.configs import parse_config
+from kvorum.guests.model.configs import parse_config
 from kvorum.ha.outlook.node_loss import Fate
-from kvorum.protection.backup_lists import Entry, Place, Stock, owner_of
-from kvorum.protection.layout import layout_of
-from kvorum.protection.methods.verdicts import VerdictRow, results_of, row_of
-from kvorum.protection.verdict import Facts, Ha, Job, Verdict, judge
+from kvorum.monitoring.verdict.backup_lists import Entry, Place, Stock, owner_of
+from kvorum.monitoring.verdict.layout import layout_of
+from kvorum.monitoring.verdict.rows import VerdictRow, results_of, row_of
+from kvorum.monitoring.verdict.verdict import Facts, Ha, Job, Verdict, judge
 from kvorum.replication.records.freshness import Freshness, Neglect, Unusable
 from kvorum.replication.records.reports import Report, SyncState
 

@@ -13,10 +13,10 @@ from fake_digest import EDITED
 from fake_guests import TICKET, GuestDetails
 from fake_world import WORLD, Json, Refused, answer_with, data, refuse
 
+from kvorum.api.declaration import JsonBoolean
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
-from kvorum.interface import JsonBoolean
-from kvorum.lifecycle.vm.console.preview import shrink
+from kvorum.guests.lifecycle.vm.console.preview import shrink
 
 
 def guest_of(request: web.Request) -> tuple[int, Json]:

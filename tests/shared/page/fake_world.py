@@ -14,9 +14,9 @@ import fake_rights
 from aiohttp import web
 from fake_guests import Consoles, GuestDetails
 
+from kvorum.api.declaration import plain
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import Upid
-from kvorum.interface import plain
 from kvorum.node.setup.facts import Facts
 from kvorum.server import replies
 

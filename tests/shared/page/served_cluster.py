@@ -18,8 +18,8 @@ import conformance
 from aiohttp import web
 from three_nodes import DEADLINE_S, ThreeNodes, running_cluster
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Identity
 from kvorum.server import replies
 from kvorum.server.page import BuiltPage
 

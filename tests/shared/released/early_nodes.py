@@ -13,14 +13,14 @@ from typing import Any
 import msgspec
 import psutil
 from guests_world import NodeView
+from kvorum.access import GeneratedPassword
+from kvorum.corosync import ConfiguredNode, new_cluster
+from kvorum.interface import Identity, Page, Peers, plain, to_json
 from kvorum.store.memory import MemoryStore
 
 import kvorum
-from kvorum.access import GeneratedPassword
 from kvorum.core.errors import NoQuorum, Unreachable
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode, new_cluster
-from kvorum.interface import Identity, Page, Peers, plain, to_json
 from kvorum.server import peers, pvedaemon
 from kvorum.store import Expect, MakeDirectory, Member, Membership, Write
 

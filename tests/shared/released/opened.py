@@ -21,13 +21,13 @@ from released import archive
 from three_nodes import DEADLINE_S, NAMES, ThreeNodes, running_cluster
 
 import kvorum
-from kvorum.access import signing
+from kvorum.api.access import signing
 from kvorum.core.features import own_advertised, render_version_file, version_file_path
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.store import StoreClient
 from kvorum.store.daemon import running_store
-from kvorum.vm.machine.commandline import NodeFacts
 
 RELEASES = re.findall(r"(?m)^([\d.]+) ", (archive.FOLDER.parents[2] / "packaging/releases").read_text())
 

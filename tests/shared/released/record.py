@@ -28,7 +28,7 @@ sys.path.append(str(archive.FOLDER.parent))
 import acme_world  # noqa: E402
 import node_qemu  # noqa: E402
 
-from kvorum.acme import providers  # noqa: E402
+from kvorum.node.acme import providers  # noqa: E402
 
 WORK = archive.ROOT.parent
 

@@ -56,11 +56,19 @@ def since(*release: int) -> Callable[[Step], Step]:
     return add
 
 
+def module(*names: str) -> Any:
+    """Returns a module that releases have under different names."""
+    for name in names:
+        with contextlib.suppress(ImportError):
+            return importlib.import_module(f"kvorum.{name}")
+    raise LookupError(names)
+
+
 def find(name: str, *modules: str) -> Any:
     """Returns something that releases have in different modules."""
-    for module in modules:
-        with contextlib.suppress(ImportError, AttributeError):
-            return getattr(importlib.import_module(f"kvorum.{module}"), name)
+    for each in modules:
+        with contextlib.suppress(LookupError, AttributeError):
+            return getattr(module(each), name)
     raise LookupError(name)
 
 
@@ -128,7 +136,7 @@ class Recording:
 
     async def monitor(self, vmid: int, line: str) -> str:
         manager = self.cluster[self.node_of(vmid)].service(
-            find("GuestManager", "lifecycle.manager", "guests")
+            find("GuestManager", "guests.lifecycle.manager", "lifecycle.manager", "guests")
         )
         return await manager.running(vmid).monitor.execute("human-monitor-command", {"command-line": line})
 
@@ -502,8 +510,7 @@ async def mappings_and_metrics(r: Recording) -> None:
 
 @since(0, 4)
 async def firewall_and_acme(r: Recording) -> None:
-    from kvorum.acme import providers
-
+    providers = module("node.acme.providers", "acme.providers")
     rule = {"type": "in", "action": "ACCEPT", "proto": "tcp", "dport": "8443", "enable": 1, "comment": NOTES}
     for path in ("/cluster", "/nodes/n1", r.guest(100)):
         await r.setting("POST", f"{path}/firewall/rules", rule)
@@ -677,8 +684,7 @@ async def outage(r: Recording) -> None:
 @since(0, 1)
 async def votes_and_second_link(r: Recording) -> None:
     """The methods for these need Corosync, so this makes their change of corosync.conf."""
-    from kvorum.corosync.configuration import Configuration
-
+    Configuration = module("store.corosync.configuration", "corosync.configuration").Configuration
     before = Configuration.read(r.cluster.store.read("corosync.conf").text)
     addresses = {node.name: f"{node.addresses[0]}0" for node in before.nodes}
     after = before.with_votes("n1", 2).with_link(1, addresses, {"knet_link_priority": "20"})
@@ -689,9 +695,11 @@ async def votes_and_second_link(r: Recording) -> None:
 @since(0, 3)
 async def paused_update(r: Recording) -> None:
     """Only VM 116 has yet to return to n2. The record is made directly, because the nodes have no apt."""
-    from kvorum.rolling import control, stored
-    from kvorum.rolling.record import Move, Options, Phase, Record, Turn
-
+    control, stored, forms = (
+        module(f"workflows.rolling_update.{name}", f"rolling.{name}")
+        for name in ("control", "stored", "record")
+    )
+    Move, Options, Phase, Record, Turn = forms.Move, forms.Options, forms.Phase, forms.Record, forms.Turn
     await r.run("POST", "/nodes/n1/qemu", {"vmid": 116, "memory": 32, "vga": "none", "kvm": 0})
     last = Turn("n2", Phase.RETURN, planned=(Move(116, "n1"),), moved=(Move(116, "n1"),))
     turns = (Turn("n1", Phase.DONE), Turn("n3", Phase.DONE), last)

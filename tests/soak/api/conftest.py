@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 import served_node
-from unit.metrics.conftest import world  # noqa: F401
+from unit.monitoring.metrics.conftest import world  # noqa: F401
 
 
 @pytest.fixture

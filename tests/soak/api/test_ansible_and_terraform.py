@@ -24,8 +24,8 @@ from proxmoxer import ProxmoxAPI, ResourceException
 from proxmoxer.tools import Tasks
 from soak.network.test_acme import start_ca
 
-from kvorum.lab import Lab, templates
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, templates
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = [
     pytest.mark.timeout(900),

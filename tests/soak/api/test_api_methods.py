@@ -12,7 +12,7 @@ from lab_cluster import Cluster, GuestFactory, address
 from proxmoxer import ProxmoxAPI
 from proxmoxer.core import AuthenticationError, ResourceException
 
-from kvorum.interface import Method, NodeOnly
+from kvorum.api.declaration import Method, NodeOnly
 
 GETS = [m for m in methods() if m.verb == "GET" and not isinstance(m.permission, NodeOnly)]
 QUERY = {"timeframe": "hour", "schedule": "*/15", "hostname": "198.18.10.2", "path": "storage.cfg"}

@@ -10,8 +10,8 @@ import pytest
 from metrics_world import ODD_NAMES, WEB, World, ask, eventually, free_port, started
 
 from kvorum.core.errors import KvorumError
-from kvorum.metrics import host
-from kvorum.metrics.tables import Host
+from kvorum.monitoring.metrics import host
+from kvorum.monitoring.metrics.tables import Host
 
 AS_TAGS = {"web", *ODD_NAMES, "end/", "a/,b", "two lines x=1"} - {"end\\", "a\\,b", "two\nlines x=1"}
 """The guests' names after the line protocol, which can't express three of them."""

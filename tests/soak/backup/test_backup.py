@@ -12,8 +12,8 @@ from lab_cluster import SHARED
 from lab_guest import GUEST_OS, boot, qmp_status, wait_count
 from restic_repository import PASSWORD, create_repository
 
-from kvorum.lab.demo import SHARED_MOUNT
-from kvorum.lab.guest import ring
+from kvorum.devtools.lab.demo import SHARED_MOUNT
+from kvorum.devtools.lab.guest import ring
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

@@ -8,8 +8,8 @@ from lab_cluster import Cluster, address
 from lab_terminal import converse
 from manual import ROOT, commands, missing_line
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(2400)
 KEY, WAIT_S = "/root/cluster.key", 600

@@ -33,7 +33,7 @@ from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump import targets, turns
 from kvorum.backup.worker import client
 from kvorum.core.ids import VolumeId
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.operations.restoring import RestoreOptions
 from kvorum.storage.kinds.pbs import server as connection
 from kvorum.storage.kinds.pbs import settings
 from kvorum.storage.kinds.pbs.keys import KeyFile

@@ -19,7 +19,7 @@ async def test_incremental_backups_are_kept_on_two_nodes_and_tested(three_nodes:
     nodes.patch.setattr("kvorum.backup.restore_test.boot.SETTLE_S", 0.1)
     nodes.patch.setattr("kvorum.backup.restore_test.boot.LEAST_READ_BYTES", 0)
     nodes.patch.setattr("kvorum.backup.restore_test.isolation.RESERVE_BYTES", 0)
-    nodes.patch.setattr("kvorum.protection.setup.task.VERDICT_S", 600.0)
+    nodes.patch.setattr("kvorum.workflows.protect.task.VERDICT_S", 600.0)
     await nodes.create(100, "n2", scsi0="local:0.02,format=raw")
     with nodes.image("n2", nodes.config(100).disks["scsi0"].volume).open("r+b") as image:
         image.write(b"".join(os.urandom(4096) + b"x" * 4096 for _ in range(16 * MIB // 8192)))

@@ -30,7 +30,7 @@ RUN = {"vmid": 100, "storage": STORAGE}
 
 
 async def with_job(nodes: ThreeNodes, data_mib: int = 16, **options: object) -> KnownGuest:
-    nodes.patch.setattr("kvorum.protection.backup_lister.REST", 0)
+    nodes.patch.setattr("kvorum.monitoring.verdict.backup_lister.REST", 0)
     await add_repositories(nodes)
     await nodes.call(
         "POST",

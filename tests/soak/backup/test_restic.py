@@ -23,7 +23,7 @@ from kvorum.backup.restore.restore import Restores
 from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.worker import client
 from kvorum.core.ids import VolumeId
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.operations.restoring import RestoreOptions
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.repair import repair

@@ -14,7 +14,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.backup.vzdump.report import ProgressLines
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.ids import VolumeId
-from kvorum.protection import held_disks
+from kvorum.monitoring.verdict import held_disks
 from kvorum.storage import Storages, identities
 from kvorum.storage.errors import NoVolume
 from kvorum.store import Delete

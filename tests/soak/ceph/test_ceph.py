@@ -12,9 +12,9 @@ from lab_cluster import NODES, Cluster, form
 from lab_guest import GUEST_OS, wait_count
 from soak.guests.test_guest_hardware import UEFI, scope_programs
 
-from kvorum.lab import Lab
-from kvorum.lab.image import build
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.image import build
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1200)
 

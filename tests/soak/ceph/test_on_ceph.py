@@ -16,8 +16,8 @@ from plain_containers import create, needs_mounts, plain_runner, root_of  # noqa
 from three_nodes import TaskFailed, ThreeNodes, running_cluster, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu import block_nodes
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.qemu import block_nodes
 from kvorum.storage import Storages
 from kvorum.storage.images.protocol import RbdAddress
 from kvorum.storage.kinds.rbd import client

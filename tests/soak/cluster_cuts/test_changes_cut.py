@@ -20,10 +20,10 @@ from change_walk import Walk
 from depth import SOAK
 from lab_cluster import Cluster
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(1 << 32) if SOAK else 3))
 ONLY = os.environ.get("KVORUM_WALK_ONLY", "")

@@ -11,8 +11,8 @@ import pytest
 from depth import SOAK
 from lab_cluster import Cluster, address
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 SEED = int(os.environ.get("KVORUM_KILL_SEED", random.SystemRandom().randrange(1 << 32)))
 CREATE_S = 3.0

@@ -17,8 +17,8 @@ from lab_cluster import NODES, Cluster, form
 from lab_containers import offered
 from lab_tools import applications
 
-from kvorum.lab import templates
-from kvorum.lab.plan import LAB_HOST, Plan
+from kvorum.devtools.lab import templates
+from kvorum.devtools.lab.plan import LAB_HOST, Plan
 from kvorum.notifications import heartbeat
 
 pytestmark = pytest.mark.timeout(2400)

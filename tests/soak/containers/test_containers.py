@@ -16,7 +16,7 @@ from lab_containers import GATEWAY, NODE, Container, created, offered, reserved
 from lab_http import session
 from lab_tools.vm import PYTHON
 
-from kvorum.lab import templates
+from kvorum.devtools.lab import templates
 
 pytestmark = pytest.mark.timeout(600)
 REAL = sorted((Path(__file__).parents[4] / "shared/files/lxc").glob("*.conf"))
@@ -129,8 +129,8 @@ def test_lxc_reads_what_real_configurations_compile_to(cluster: Cluster) -> None
     script = """
 import json, subprocess, sys, tempfile
 from pathlib import Path
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.container.lxc import compiler, files, limits
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.container.lxc import compiler, files, limits
 
 node = limits.Node(frozenset(limits.FILES), (0, 1), True)
 with tempfile.TemporaryDirectory() as folder:

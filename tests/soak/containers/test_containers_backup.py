@@ -23,13 +23,13 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.containers import isolated
-from kvorum.container.volumes import devices
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.protection import held_disks
+from kvorum.guests.container.volumes import devices
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.monitoring.verdict import held_disks
 from kvorum.storage import Storages
 
 pytestmark = needs_mounts
@@ -222,10 +222,10 @@ async def test_a_job_backs_up_containers_and_reports_the_one_that_fails(cluster:
 _DAEMON = """
 import asyncio, sys
 from pathlib import Path
-from kvorum.blocks import storage_daemon
-from kvorum.container import inside
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.container.volumes.views import Export, Views
+from kvorum.storage.blocks import storage_daemon
+from kvorum.guests.container import inside
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.container.volumes.views import Export, Views
 
 async def main(root):
     config = ContainerConfig.parse(200, "rootfs: local:200/vm-200-disk-0.raw\\n")

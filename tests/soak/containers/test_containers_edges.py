@@ -12,12 +12,12 @@ from guests_world import Lines
 from plain_containers import cluster, create, mounted, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import ThreeNodes
 
-from kvorum.container.volumes import ContainerVolumes, freezing
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.guest_errors import GuestLocked
-from kvorum.guests import snapshot_tree as tree
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import PointsInTime
+from kvorum.guests.container.volumes import ContainerVolumes, freezing
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.operations.point_in_time import PointsInTime
 
 # ruff: noqa: F811
 pytestmark = needs_mounts
@@ -68,8 +68,8 @@ async def test_a_stop_ends_although_a_replication_waits_for_a_dead_storage(
         return frozen(*arguments)
 
     monkeypatch.setattr(freezing, "frozen", hanging)
-    monkeypatch.setattr("kvorum.guests.gate.gate.BUSY_WAIT_S", 0.2)
-    monkeypatch.setattr("kvorum.container.volumes.service.PATIENCE_S", 1.0)
+    monkeypatch.setattr("kvorum.guests.model.gate.gate.BUSY_WAIT_S", 0.2)
+    monkeypatch.setattr("kvorum.guests.container.volumes.service.PATIENCE_S", 1.0)
     point = cluster["n1"].service(PointsInTime).take(200, "replication", Lines())
     reading = asyncio.create_task(point.__aenter__())
     try:

@@ -13,7 +13,7 @@ import pytest
 from lab_fixtures import kernel_image
 from lab_tools.vm import Vm
 
-from kvorum.lab import rootfs, templates
+from kvorum.devtools.lab import rootfs, templates
 
 CONFIG = """\
 rootfs: local:100/vm-100-disk-0.raw
@@ -41,9 +41,9 @@ import asyncio, subprocess, sys
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import AsyncMock
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.container import inside
-from kvorum.container.lxc import cards, compiler, files, host, log, staging, unit
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.container import inside
+from kvorum.guests.container.lxc import cards, compiler, files, host, log, staging, unit
 
 async def boot():
     config, own = ContainerConfig.parse(100, sys.argv[1]), files.Files(100)

@@ -14,7 +14,7 @@ from image_servers import Json, entry, oci_archive, tar_of
 from lab_cluster import Cluster
 from lab_containers import GATEWAY, NODE, created
 
-from kvorum.lab import templates
+from kvorum.devtools.lab import templates
 
 pytestmark = pytest.mark.timeout(600)
 PROBE = r"""#!/bin/sh

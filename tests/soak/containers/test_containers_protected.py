@@ -9,8 +9,8 @@ import pytest
 from lab_cluster import NODES, Cluster, form
 from lab_containers import offered
 
-from kvorum.lab import templates
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import templates
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1200)
 COUNTER = """#!/bin/sh

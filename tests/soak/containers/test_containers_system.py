@@ -8,7 +8,7 @@ from lab_cluster import Cluster
 from lab_containers import NODE, created
 from lab_tools.vm import PYTHON
 
-from kvorum.lab import templates
+from kvorum.devtools.lab import templates
 
 pytestmark = pytest.mark.timeout(1200)
 COMPLETE = (

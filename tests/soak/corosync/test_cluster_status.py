@@ -16,14 +16,20 @@ from memory_store import MemoryStore
 from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.join.create_join import cluster_on
-from kvorum.cluster.status import explain_view, nodes_block, read_cluster_view, read_shape, status_block
+from kvorum.cluster.status.reading import (
+    explain_view,
+    nodes_block,
+    read_cluster_view,
+    read_shape,
+    status_block,
+)
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Signal
-from kvorum.corosync import Cmap, Configuration
-from kvorum.corosync.connection import connected
-from kvorum.corosync.events import CorosyncEvents
 from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.store.corosync import Cmap, Configuration
+from kvorum.store.corosync.connection import connected
+from kvorum.store.corosync.events import CorosyncEvents
 
 pytestmark = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavailable())
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 import corosync_ring as rings
 import pytest
 
-from kvorum.corosync import (
+from kvorum.store.corosync import (
     Cfg,
     Cmap,
     CorosyncBusy,
@@ -21,9 +21,9 @@ from kvorum.corosync import (
     RingId,
     Votequorum,
 )
-from kvorum.corosync.cmap import _FORMATS, Kind, Map, Value
-from kvorum.corosync.cpg import Address, Cpg, Departure, Reason, _name
-from kvorum.corosync.native.library import ffi
+from kvorum.store.corosync.cmap import _FORMATS, Kind, Map, Value
+from kvorum.store.corosync.cpg import Address, Cpg, Departure, Reason, _name
+from kvorum.store.corosync.native.library import ffi
 
 pytestmark = pytest.mark.skipif(bool(rings.unavailable()), reason=rings.unavailable())
 

@@ -12,8 +12,8 @@ from collections.abc import Mapping
 import pytest
 from corosync_ring import Ring, corosync_ring, unavailable
 
-from kvorum.corosync import Cfg, Cmap, Configuration, CorosyncError, Votequorum
-from kvorum.corosync.fixed import AT_START, LINK_AT_START, ignored_changes
+from kvorum.store.corosync import Cfg, Cmap, Configuration, CorosyncError, Votequorum
+from kvorum.store.corosync.fixed import AT_START, LINK_AT_START, ignored_changes
 
 pytestmark = [
     pytest.mark.skipif(bool(unavailable()), reason=unavailable() or "-"),

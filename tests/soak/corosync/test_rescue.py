@@ -7,9 +7,9 @@ from collections.abc import Callable
 import pytest
 from lab_cluster import Cluster
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1800)
 NODES = ("n1", "n2")

@@ -10,10 +10,10 @@ import pytest
 from lab_cluster import Cluster, address, join
 from lab_votes import CONF, edit
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 
 # Edits a file as vim does: renames the old file to a backup, then writes and syncs a new file.

@@ -10,8 +10,8 @@ import pytest
 from corosync_ring import corosync_ring, unavailable
 from followed_ring import FollowedRing, followed_ring
 
-from kvorum.cluster.status import explain_view, read_cluster_view
-from kvorum.corosync import Cfg, Configuration
+from kvorum.cluster.status.reading import explain_view, read_cluster_view
+from kvorum.store.corosync import Cfg, Configuration
 
 pytestmark = [
     pytest.mark.skipif(bool(unavailable()), reason=unavailable() or "-"),

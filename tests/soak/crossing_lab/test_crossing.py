@@ -35,10 +35,10 @@ from lab_cluster import SHARED, address
 from lab_tools.quorum_device import add_quorum_device
 
 from kvorum.core.errors import KvorumError, Unreachable
+from kvorum.devtools.lab import Lab, LabError
+from kvorum.devtools.lab.demo import SHARED_MOUNT, DemoCluster
+from kvorum.devtools.lab.plan import Plan
 from kvorum.ha.fencing.timing import Timing
-from kvorum.lab import Lab, LabError
-from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
-from kvorum.lab.plan import Plan
 from kvorum.server.peers import form_fields
 
 SECONDS = float(os.environ.get("KVORUM_WALK_SECONDS") or (1200 if SOAK else 180))

@@ -18,9 +18,9 @@ from page_marks import Marks
 from page_steps import go_to
 from playwright.sync_api import Page, expect
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import CLUSTER_NAME, DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import CLUSTER_NAME, DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1800)
 DEVICE, VMID = "p1", 100

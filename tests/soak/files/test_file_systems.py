@@ -9,8 +9,8 @@ import lab_file_reader
 import lab_sample_disks as sample
 import pytest
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 APPLIANCES = "pgrep -f 'guestfs/[a]ppliance/kernel'"
 

@@ -26,9 +26,9 @@ from fio_guest import DISKS, Report
 from lab_cluster import NODES, SHARED, Cluster, form
 from lab_power import DAEMONS, resets
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import SHARED_MOUNT
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import SHARED_MOUNT
+from kvorum.devtools.lab.plan import Plan
 from kvorum.replication.records.index import Index
 
 SECONDS = float(os.environ.get("KVORUM_FIO_SECONDS") or (1800 if SOAK else 0))

@@ -20,19 +20,19 @@ from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
 LOGS, LOG_BYTES = 20, 2048
 LIMITS = {
-    "access.audit.ROTATE_AT_BYTES": LOG_BYTES,
+    "api.access.audit.ROTATE_AT_BYTES": LOG_BYTES,
     "backup.vzdump.targets.KEPT_FAILURE_LOGS": 1,
-    "operations.vm.late_removals.RETRY_S": 0.1,
+    "guests.operations.vm.late_removals.RETRY_S": 0.1,
     "node.stale_files.GUEST_LOG_S": 0.0,
     "node.stale_files.INTERVAL_S": 1.0,
     "notifications.waiting.MAX_QUEUED": 1,
-    "qemu.tracking.record.MAX_BASES": 2,
+    "guests.qemu.tracking.record.MAX_BASES": 2,
     "replication.jobs.schedule.AFTER_REQUEST_S": 0.0,
     "store.cluster_log.MAX_LOG_ENTRIES": 1,
-    "tasks.archive.INDEX_BYTES": LOG_BYTES,
-    "tasks.old_logs.MAX_LOGS": LOGS,
-    "tasks.old_logs.ROUND_BYTES": 1,
-    "tasks.runner.RECENT": 1,
+    "api.tasks.archive.INDEX_BYTES": LOG_BYTES,
+    "api.tasks.old_logs.MAX_LOGS": LOGS,
+    "api.tasks.old_logs.ROUND_BYTES": 1,
+    "api.tasks.runner.RECENT": 1,
 }
 BY_VMID = (
     "Gate._uses",

@@ -21,10 +21,10 @@ from depth import SOAK
 from guest_walk import CHANGES, Case, Walk
 from lab_cluster import Cluster
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 SEED = int(os.environ.get("KVORUM_WALK_SEED") or (random.randrange(1 << 32) if SOAK else 3))
 ONLY = os.environ.get("KVORUM_WALK_ONLY", "")

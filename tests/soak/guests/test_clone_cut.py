@@ -19,18 +19,18 @@ from images_world import ImagesWorld, config_path, copy_of, fails_at, image_io, 
 from skips import needs_qemu
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.recovery import Recovery
-from kvorum.interface import Context, Identity
-from kvorum.operations.clone import clone as clone_room
-from kvorum.operations.clone.plan import CloneOptions
-from kvorum.operations.vm.methods import configuration
-from kvorum.operations.volumes.unfinished import VolumeOperation
+from kvorum.guests.operations.clone import clone as clone_room
+from kvorum.guests.operations.clone.plan import CloneOptions
+from kvorum.guests.operations.vm.methods import configuration
+from kvorum.guests.operations.volumes.unfinished import VolumeOperation
+from kvorum.guests.vm.cloudinit.drive import allocate_drive
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Member, Membership
-from kvorum.vm.cloudinit.drive import allocate_drive
 
 pytestmark = needs_qemu
 DISKS = ("qcow2", "raw")

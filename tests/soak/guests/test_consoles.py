@@ -19,7 +19,7 @@ from lab_cluster import address
 from lab_guest import GUEST_OS, boot
 from lab_http import session
 
-from kvorum.lifecycle.vm.console import rfb
+from kvorum.guests.lifecycle.vm.console import rfb
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

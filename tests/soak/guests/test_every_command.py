@@ -20,27 +20,27 @@ from driven_clock import hurry
 from guests_world import Lines, MemoryStore, Node
 from qmp_server import LATE_S, QmpServer
 
+from kvorum.api.declaration import Peers
 from kvorum.core.errors import KvorumError
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Peers
-from kvorum.operations.clone.running import copy_running
-from kvorum.operations.disk_move.move import Mover
-from kvorum.operations.disk_move.options import DiskMoveOptions
-from kvorum.operations.migration.copies import Copies
-from kvorum.operations.migration.options import MigrationOptions
-from kvorum.operations.migration.request import Answer
-from kvorum.operations.migration.source import Migration, Services
-from kvorum.operations.snapshots.quiesce import Quiesce
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.operations.vm.late_removals import LateRemovals
-from kvorum.qemu.block_nodes import names
-from kvorum.qemu.disks import fd_set
-from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.qmp import Monitor
-from kvorum.qemu.runtime import RunRecord
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.clone.running import copy_running
+from kvorum.guests.operations.disk_move.move import Mover
+from kvorum.guests.operations.disk_move.options import DiskMoveOptions
+from kvorum.guests.operations.migration.copies import Copies
+from kvorum.guests.operations.migration.options import MigrationOptions
+from kvorum.guests.operations.migration.request import Answer
+from kvorum.guests.operations.migration.source import Migration, Services
+from kvorum.guests.operations.snapshots.quiesce import Quiesce
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.operations.vm.late_removals import LateRemovals
+from kvorum.guests.qemu.block_nodes import names
+from kvorum.guests.qemu.disks import fd_set
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.qemu.runtime import RunRecord
+from kvorum.guests.vm.machine import iothreads
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.store import Member, Membership
-from kvorum.vm.machine import iothreads
-from kvorum.vm.machine.commandline import NodeFacts
 
 FACTS = NodeFacts("qemu", "10.0.2", "tcg", {"pc": "pc-i440fx-10.0"})
 CONF = "nodes/n1/qemu-server/100.conf"
@@ -234,7 +234,7 @@ async def test_the_guest_matches_its_configuration_whatever_happens_to_a_command
     for number, command in enumerate(commands):
         async with world(tmp_path / str(number)) as trial:
             if fate == "late":
-                monkeypatch.setattr("kvorum.qemu.qmp.DEADLINE_S", DEADLINE_S)
+                monkeypatch.setattr("kvorum.guests.qemu.qmp.DEADLINE_S", DEADLINE_S)
                 monkeypatch.setitem(Monitor.execute.__kwdefaults__, "deadline_s", DEADLINE_S)
             trial.qemu.fate = lambda n, _, number=number: fate if n == number else ""  # type: ignore[misc]
             with contextlib.suppress(KvorumError):

@@ -13,14 +13,14 @@ import msgspec
 import pytest
 from three_nodes import ThreeNodes, until
 
-from kvorum.guests.status.statistics import GuestRecord, read_records
-from kvorum.lab.image import build
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.metrics import export
+from kvorum.devtools.lab.image import build
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.status.statistics import GuestRecord, read_records
+from kvorum.guests.qemu import heartbeat, memory_statistics
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.memory_statistics import STALE_AFTER_S, Report
+from kvorum.monitoring.metrics import export
 from kvorum.node.history.samples import guest_sample
-from kvorum.qemu import heartbeat, memory_statistics
-from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.memory_statistics import STALE_AFTER_S, Report
 
 MIB, UNKNOWN = 1 << 20, 2**64 - 1
 

@@ -24,13 +24,13 @@ from moments import around
 
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.guest_errors import AgentAbsent, GuestError, GuestLocked, QmpError, QmpLost
-from kvorum.guests.vm_config import VmConfig
-from kvorum.lifecycle import disk_faults
-from kvorum.operations.vm.hibernate import state
-from kvorum.operations.volumes.unfinished import VolumeOperation
+from kvorum.guests.lifecycle import disk_faults
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.vm.hibernate import state
+from kvorum.guests.operations.volumes.unfinished import VolumeOperation
+from kvorum.guests.vm.machine.starter import QemuStarter
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files
-from kvorum.vm.machine.starter import QemuStarter
 
 CONF = "nodes/n1/qemu-server/100.conf"
 FACTS: Any = None

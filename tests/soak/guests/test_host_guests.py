@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING
 import pytest
 from lab_guest import GUEST_OS, boot, wait_count
 
-from kvorum.lab import LabError
+from kvorum.devtools.lab import LabError
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

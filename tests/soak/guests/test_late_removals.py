@@ -16,11 +16,11 @@ from guests_world import MemoryStore, Node
 from skips import needs_qemu
 
 from kvorum.core.errors import ParameterError
-from kvorum.guests.vm_config import VmConfig
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.operations.vm.late_removals import LateRemovals
-from kvorum.qemu import block_nodes
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.operations.vm.late_removals import LateRemovals
+from kvorum.guests.qemu import block_nodes
 from kvorum.store import MakeDirectory, Rename
 
 pytestmark = needs_qemu
@@ -83,7 +83,7 @@ class Guest:
 
 @pytest.fixture
 async def guest(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Guest]:
-    monkeypatch.setattr("kvorum.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)
+    monkeypatch.setattr("kvorum.guests.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)
     node = Node("n1", tmp_path, MemoryStore("n1"), await guests_world.qemu_facts())
     guest = Guest(node)
     kind, text = node.storages.get("local"), BASE

@@ -15,12 +15,12 @@ from kvorum.core.cgroup import hierarchy
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory
 
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 _PROBE = """
 import asyncio
 from pathlib import Path
-from kvorum.vm.machine.accelerator import KvmTest
+from kvorum.guests.vm.machine.accelerator import KvmTest
 print(asyncio.run(KvmTest("qemu-system-x86_64", Path("/tmp/accelerator.json")).find()).reason)
 """
 

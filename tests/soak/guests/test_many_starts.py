@@ -9,7 +9,7 @@ import pytest
 from skips import needs_qemu
 from system.guests.test_first_connection import serve_nothing
 
-from kvorum.qemu.runtime import RunFiles
+from kvorum.guests.qemu.runtime import RunFiles
 
 pytestmark = needs_qemu
 

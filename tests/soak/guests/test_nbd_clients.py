@@ -27,13 +27,13 @@ from system.guests.test_nbd_during_drain import (
     storage_daemon_client,
 )
 
-from kvorum.blocks.nbd_handshake import receive_exactly
-from kvorum.container.volumes import kernel_nbd, relay_main
 from kvorum.core import programs
 from kvorum.core.programs import Ending, Process
 from kvorum.core.reconciler import until
-from kvorum.qemu import nbd_server
-from kvorum.vm.synchronous.probe import Probe
+from kvorum.guests.container.volumes import kernel_nbd, relay_main
+from kvorum.guests.qemu import nbd_server
+from kvorum.guests.vm.synchronous.probe import Probe
+from kvorum.storage.blocks.nbd_handshake import receive_exactly
 
 KILL = Ending(signal.SIGKILL, DEADLINE_S)
 CHANGES = 200

@@ -11,10 +11,10 @@ from fake_hardware import Hardware, emulate_vfio
 from three_nodes import NAMES, TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.vm import device_problems
-from kvorum.placement import offers
-from kvorum.vm.passthrough.host_devices import VIRTIOFSD, HostDevices
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.vm import device_problems
+from kvorum.guests.placement import offers
+from kvorum.guests.vm.passthrough.host_devices import VIRTIOFSD, HostDevices
 
 GPU, MAPPINGS = "0000:01:00.0", "/cluster/mapping/pci"
 Nodes = dict[str, Hardware]

@@ -23,11 +23,11 @@ from skips import needs_qemu
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.core.ids import VolumeId
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config.references import own_volumes
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.snapshots.snapshots import Snapshots
-from kvorum.operations.volumes.unfinished import VolumeOperation
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config.references import own_volumes
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.snapshots.snapshots import Snapshots
+from kvorum.guests.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
 

@@ -16,8 +16,8 @@ from lab_cluster import address
 from soak.guests.test_consoles import Browser
 from spice_client import DISPLAY, OK, PERMISSION_DENIED, SpiceChannel
 
-from kvorum.access import SpiceTicket
-from kvorum.access.tickets import spice_ticket
+from kvorum.api.access import SpiceTicket
+from kvorum.api.access.tickets import spice_ticket
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

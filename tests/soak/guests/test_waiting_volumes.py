@@ -12,12 +12,12 @@ from permits import ANYTHING
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
-from kvorum.guests.config.references import own_volumes, renamed
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.clone.plan import CloneOptions
-from kvorum.operations.disk_move.move import DiskMoveOptions, Mover
-from kvorum.operations.vm.change import Changes
+from kvorum.guests.model.config import Disk
+from kvorum.guests.model.config.references import own_volumes, renamed
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.clone.plan import CloneOptions
+from kvorum.guests.operations.disk_move.move import DiskMoveOptions, Mover
+from kvorum.guests.operations.vm.change import Changes
 
 pytestmark = needs_qemu
 MIB = 1 << 20

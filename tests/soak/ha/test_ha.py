@@ -13,7 +13,7 @@ from lab_cluster import NODES, SHARED, Cluster
 from lab_firewall import dropping_everything
 from lab_power import has_rebooted, is_up
 
-from kvorum.lab import LabError
+from kvorum.devtools.lab import LabError
 
 pytestmark = pytest.mark.timeout(600)
 VMID = 880

@@ -22,21 +22,21 @@ from ha_shapes import (
     WATCHDOGS,
 )
 
+from kvorum.devtools.ha_simulator import host
+from kvorum.devtools.ha_simulator.faults import walk
+from kvorum.devtools.ha_simulator.walk import Shape, Violation, World
+from kvorum.guests.placement.board import Board
+from kvorum.guests.placement.model import Fit
 from kvorum.ha import agent
 from kvorum.ha.fencing import departure, watchdogs
 from kvorum.ha.fencing.heartbeat import Beat, Echoes
 from kvorum.ha.fencing.lease import Lease
 from kvorum.ha.fencing.liveness import Liveness
-from kvorum.ha.fencing.power import Power
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager import crm
+from kvorum.ha.manager.power import Power
 from kvorum.ha.manager.round import Round
 from kvorum.ha.model import NodeState, Status
-from kvorum.ha.simulate import host
-from kvorum.ha.simulate.faults import walk
-from kvorum.ha.simulate.walk import Shape, Violation, World
-from kvorum.placement.board import Board
-from kvorum.placement.model import Fit
 from kvorum.replication.records import contents
 
 Patch = pytest.MonkeyPatch

@@ -23,9 +23,9 @@ from lab_power import DAEMONS, SLOW_S, has_rebooted, powered, resets, run_until_
 from lab_tools import applications
 from lab_tools.quorum_device import add_quorum_device
 
-from kvorum.lab import templates
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import templates
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1800)
 OUTAGE_S = int(os.environ.get("KVORUM_OUTAGE_S", "300"))

@@ -21,8 +21,8 @@ from lab_power import (
     wait_until_protected,
 )
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(900)
 

@@ -10,16 +10,16 @@ import pytest
 from plain_containers import create, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import NAMES, Node, Task, ThreeNodes, until
 
+from kvorum.api.tasks import TaskRunner
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.migration.target import Incoming
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import lrm, node_shutdown, waivers
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.status import reports
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.node.services import ServiceControl
-from kvorum.operations.migration.target import Incoming
-from kvorum.tasks import TaskRunner
 
 DISK = "local:0.01,format=qcow2"
 SHUTDOWN = "/kvorum/cluster/shutdown"

@@ -13,8 +13,8 @@ import pytest
 from lab_cluster import roots_of
 from lab_tools.vm import PROCESSOR, Vm, image_of
 
-from kvorum.lab.plan import Plan
-from kvorum.selftest import guest
+from kvorum.devtools.lab.plan import Plan
+from kvorum.workflows.selftest import guest
 
 pytestmark = pytest.mark.timeout(1200)
 VHOST_CONF = Path(__file__).parents[3] / "packaging/kvorum-vhost.conf"
@@ -24,14 +24,14 @@ import asyncio, json, subprocess, types
 from pathlib import Path
 from unittest.mock import AsyncMock
 from kvorum.core.errors import KvorumError
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.migration import fit, processors
-from kvorum.vm.machine.accelerator import KvmTest
-from kvorum.vm.machine.capabilities import BINARY, find_facts
-from kvorum.qemu.host_resources import PlainHostResources, SystemHostResources
-from kvorum.vm.machine.hotplug import Hotplug
-from kvorum.qemu.runtime import RunFiles
-from kvorum.vm.machine.starter import QemuStarter
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.migration import fit, processors
+from kvorum.guests.vm.machine.accelerator import KvmTest
+from kvorum.guests.vm.machine.capabilities import BINARY, find_facts
+from kvorum.guests.qemu.host_resources import PlainHostResources, SystemHostResources
+from kvorum.guests.vm.machine.hotplug import Hotplug
+from kvorum.guests.qemu.runtime import RunFiles
+from kvorum.guests.vm.machine.starter import QemuStarter
 
 class Resources(PlainHostResources):
     _one_way = False

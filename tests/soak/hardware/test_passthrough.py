@@ -20,14 +20,14 @@ from memory_store import MemoryStore
 from soak.lvm.test_lvm import copy_test_helpers
 
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.vm_config.passthrough import Virtiofs
-from kvorum.lab.cache import cache_dir, exclusive_lock
-from kvorum.lab.guest.packages import Apt
-from kvorum.lab.plan import Plan
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.qemu.process import Process
-from kvorum.vm.machine.devices import virtiofs
-from kvorum.vm.passthrough.host_devices import VIRTIOFSD
+from kvorum.devtools.lab.cache import cache_dir, exclusive_lock
+from kvorum.devtools.lab.guest.packages import Apt
+from kvorum.devtools.lab.plan import Plan
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.model.vm_config.passthrough import Virtiofs
+from kvorum.guests.qemu.process import Process
+from kvorum.guests.vm.machine.devices import virtiofs
+from kvorum.guests.vm.passthrough.host_devices import VIRTIOFSD
 
 pytestmark = pytest.mark.timeout(3600)
 WALK = SCRIPTS / "passthrough_walk.py"

@@ -13,7 +13,7 @@ import pytest
 from lab_cluster import roots_of
 from lab_tools.vm import PYTHON, Vm, image_of
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1200)
 OPTIONS = (
@@ -28,7 +28,7 @@ from kvorum.ha.daemons.guard import Guard
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
 from kvorum.ha.fencing.timing import Timing
-from kvorum.systemd.descriptors import DescriptorStore
+from kvorum.core.systemd.descriptors import DescriptorStore
 
 def start(store):
     devices = Devices("", Measurements(Path("/tmp")), 5)
@@ -59,7 +59,7 @@ while guard.armed or time.monotonic() - fed_at < 60:
     time.sleep(0.1)
 """
 SERVICE = """
-from kvorum.systemd import notify
+from kvorum.core.systemd import notify
 
 guard, fed = start(DescriptorStore.of_service()), Path("/tmp/fed")
 notify("READY=1")

@@ -13,7 +13,7 @@ import pytest
 from lab_cluster import SHARED
 from lab_tools.cloud_image import KERNEL_ARGUMENTS, build
 
-from kvorum.lab import plan
+from kvorum.devtools.lab import plan
 
 if TYPE_CHECKING:
     from lab_cluster import Cluster, GuestFactory

@@ -13,12 +13,12 @@ import pytest
 from sample_archives import write_archive
 from three_nodes import ThreeNodes
 
-from kvorum.guests import node_dns
-from kvorum.guests.vm_config import VmConfig
-from kvorum.vm.cloudinit import secured
-from kvorum.vm.cloudinit.disc import read_disc
-from kvorum.vm.cloudinit.documents import PATHS
-from kvorum.vm.cloudinit.drive import drive_of
+from kvorum.guests.model import node_dns
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.vm.cloudinit import secured
+from kvorum.guests.vm.cloudinit.disc import read_disc
+from kvorum.guests.vm.cloudinit.documents import PATHS
+from kvorum.guests.vm.cloudinit.drive import drive_of
 
 OLD_ID, PASSWORD = "1" * 40, 'Zq7 "mark",ö'
 MOVED = """memory: 32

@@ -20,10 +20,10 @@ from guests_world import Lines, World
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.operations.vm.efi_disks import EfiDisks
-from kvorum.vm.machine import secure_boot, uefi_variables
-from kvorum.vm.machine.firmware import OVMF, VARIABLES_BYTES
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.operations.vm.efi_disks import EfiDisks
+from kvorum.guests.vm.machine import secure_boot, uefi_variables
+from kvorum.guests.vm.machine.firmware import OVMF, VARIABLES_BYTES
 
 CONF = "nodes/n1/qemu-server/100.conf"
 BASE = "bios: ovmf\nmemory: 128\nvga: none\nserial0: socket\nballoon: 0\n"

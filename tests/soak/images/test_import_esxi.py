@@ -21,13 +21,13 @@ from sample_vmware import MIB, descriptor, drive, files_of, scattered, write_dis
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
-from kvorum.operations.vm.methods import configuration
+from kvorum.guests.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
+from kvorum.guests.operations.vm.methods import configuration
+from kvorum.guests.vm.vmware import transfer
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.imports.vmware.sources import open_source
 from kvorum.storage.kinds.esxi import host
 from kvorum.storage.methods import appliance, storages
-from kvorum.vm.vmware import transfer
 
 pytestmark = pytest.mark.timeout(900)
 _EARLIER: list[psutil.Process] = []

@@ -10,9 +10,9 @@ from sample_vmware import MIB, WINDOWS, write_vm
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.vm.importing.partial import PartialCopies
-from kvorum.vm.vmware import transfer
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.vm.importing.partial import PartialCopies
+from kvorum.guests.vm.vmware import transfer
 
 SOURCE = "nas:import/web/web.vmx"
 IMPORT, VIRTIO = "/kvorum/nodes/n1/qemu/100/import", "/kvorum/nodes/n1/qemu/100/virtio"

@@ -32,13 +32,13 @@ from kvorum.backup.archive import header
 from kvorum.backup.restore.plan import CONFIG, NodeResources, plan_of
 from kvorum.core import connection_errors
 from kvorum.core.errors import KvorumError
-from kvorum.metrics import otlp
+from kvorum.guests.vm.cloudinit import disc
+from kvorum.guests.vm.machine import agent, uefi_variables
+from kvorum.monitoring.metrics import otlp
 from kvorum.storage.images import qcow2, qcow2_snapshots
 from kvorum.storage.imports import ovf, ovf_xml
 from kvorum.storage.imports.vmware import vmdk, vmx
 from kvorum.storage.kinds.restic.repository import Repository
-from kvorum.vm.cloudinit import disc
-from kvorum.vm.machine import agent, uefi_variables
 
 SETTINGS = (
     b"#a\nboot: order=scsi0\ncpu: host,flags=+aes\n"

@@ -22,11 +22,11 @@ from publishers import DEBIAN, NEWEST, UBUNTU, Publishers, qcow2_of, serving
 from stand_ins import Everything
 from tenants import Rights
 
+from kvorum.api.declaration import Context, Identity, Work
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.interface import Context, Identity, Work
-from kvorum.operations.leftovers import Leftovers
-from kvorum.operations.vm.images import downloads
-from kvorum.operations.vm.images.launch import Launcher
+from kvorum.guests.operations.leftovers import Leftovers
+from kvorum.guests.operations.vm.images import downloads
+from kvorum.guests.operations.vm.images.launch import Launcher
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.kinds.zfspool import storage as zfspool
 from kvorum.storage.model import StorageStatus

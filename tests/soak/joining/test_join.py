@@ -14,10 +14,10 @@ from typing import TYPE_CHECKING
 import pytest
 from lab_cluster import Cluster, address
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 _TOKEN = re.compile(r"--token (kvorum-join-\S+)")
 

@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 import pytest
 from lab_cluster import FINGERPRINT, Cluster, address
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 pytestmark = pytest.mark.timeout(300)
 PEER = "198.18.10.1"

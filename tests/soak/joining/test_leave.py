@@ -9,10 +9,10 @@ from typing import TYPE_CHECKING
 import pytest
 from lab_cluster import FINGERPRINT, Cluster, address, form, join
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 # Lists the traces of n3. Key files are excluded, because their random text may contain "n3".
 _TRACES = (

@@ -17,8 +17,8 @@ from lab_cluster import Cluster, address
 from page_steps import open_every_task_log
 from playwright.sync_api import Error, Page, Playwright, expect, sync_playwright
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 NODES = ("n1", "n2")
 QNETD = "198.18.10.201"

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 import pytest
 from lab_cluster import FINGERPRINT, Cluster, address, join
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 DISK = ("--scsi0", "local:0.01,format=qcow2")
 SNAPSHOT = "\\n[before]\\nmemory: 32\\nscsi0: local:100/vm-100-disk-0.qcow2,size=10M\\nsnaptime: 1\\n"

@@ -7,8 +7,8 @@ import json
 import pytest
 from lab_terminal import CTRL_C, converse
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(900)
 PASSWORD = "sésame: ouvre-toi"

@@ -16,8 +16,8 @@ from lab_containers import offered
 from lab_http import session
 from manual import ROOT, commands, missing_line
 
-from kvorum.lab import Lab, templates
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, templates
+from kvorum.devtools.lab.plan import Plan
 
 PAGE = ROOT / "docs/admin-recipes.md"
 _MACHINES = {"n1": "n1", "far": "n2"}

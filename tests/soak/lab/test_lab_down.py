@@ -11,8 +11,8 @@ from pathlib import Path
 import psutil
 import pytest
 
-from kvorum.lab import LabError
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import LabError
+from kvorum.devtools.lab.plan import Plan
 
 
 def traces(directory):
@@ -78,7 +78,7 @@ def test_down_with_a_frozen_and_a_cut_machine_leaves_nothing(clean, make_lab):
 
 
 def test_an_up_that_fails_half_way_leaves_nothing(lab_host, tmp_path):
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
     empty = tmp_path / "root"
     (empty / "etc").mkdir(parents=True)

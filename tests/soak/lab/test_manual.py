@@ -13,10 +13,10 @@ import pytest
 from lab_cluster import Cluster
 from manual import PAGES, ROOT, TRANSLATED, Shown, commands, missing_line
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
-    from kvorum.lab import Lab
+    from kvorum.devtools.lab import Lab
 
 ORDER = (
     "install",

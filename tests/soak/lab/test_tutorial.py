@@ -12,9 +12,9 @@ import lab_tutorial
 import pytest
 from lab_cluster import Cluster, address
 
-from kvorum.lab import Lab
-from kvorum.lab.guest.disk import MIB, Partition, boot_record
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.guest.disk import MIB, Partition, boot_record
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(3600)
 NTFY = """

@@ -21,13 +21,13 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import DaemonLog, Recovery
-from kvorum.guests import snapshot_tree as tree
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration.history_sender import HistorySender
-from kvorum.operations.migration.preparation import Preparation
-from kvorum.operations.migration.source import Migration
-from kvorum.operations.migration.transfer import MemoryTransfer
-from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.operations.migration.history_sender import HistorySender
+from kvorum.guests.operations.migration.preparation import Preparation
+from kvorum.guests.operations.migration.source import Migration
+from kvorum.guests.operations.migration.transfer import MemoryTransfer
+from kvorum.guests.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies import point_snapshots
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.migration import ReplicaCopies

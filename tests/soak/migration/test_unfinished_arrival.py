@@ -10,9 +10,9 @@ from guest_copies import OFF, copies, mv, power, reconcile, recover, replicated
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.registry import config_path
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration.source import Migration
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.migration.source import Migration
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.promotion import Promoter

@@ -18,8 +18,8 @@ import pytest
 from lab_cluster import Cluster, address
 from lab_http import session
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(600)
 _SHOWN = "openssl s_client -connect {}:8006 </dev/null 2>/dev/null | openssl x509 -noout -issuer -fingerprint"

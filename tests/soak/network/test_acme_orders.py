@@ -33,13 +33,13 @@ from child_processes import children_with
 from cryptography.hazmat.primitives import serialization
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.acme import accounts, authority, http_challenge, providers, renewal
-from kvorum.acme.certificates import Certificates
-from kvorum.acme.service import Renewals
+from kvorum.api.declaration import Identity
 from kvorum.core import sandbox_launcher
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.firewall.loader import Loader
-from kvorum.interface import Identity
+from kvorum.network.firewall.loader import Loader
+from kvorum.node.acme import accounts, authority, http_challenge, providers, renewal
+from kvorum.node.acme.certificates import Certificates
+from kvorum.node.acme.service import Renewals
 
 ACCOUNTS, PLUGINS = "/cluster/acme/account", "/cluster/acme/plugins"
 CERTIFICATE, CUSTOM = "/nodes/n2/certificates/acme/certificate", "/nodes/n2/certificates/custom"
@@ -95,7 +95,7 @@ async def problems(cluster: ThreeNodes) -> dict[str, str]:
 
 def helpers() -> list[psutil.Process]:
     """Returns the processes that orders have left."""
-    return children_with("kvorum.acme.worker") + children_with("acme.sh")
+    return children_with("kvorum.node.acme.worker") + children_with("acme.sh")
 
 
 @pytest.mark.parametrize("ca", [{"refused_nonces": 50}], indirect=True)
@@ -246,7 +246,7 @@ async def test_an_account_with_an_rsa_key_orders_too(
 
     form = (serialization.PrivateFormat.TraditionalOpenSSL, serialization.NoEncryption())
     key = rsa.generate_private_key(65537, 2048).private_bytes(serialization.Encoding.PEM, *form).decode()
-    monkeypatch.setattr("kvorum.acme.methods.accounts.new_key", lambda: (None, key))
+    monkeypatch.setattr("kvorum.node.acme.methods.accounts.new_key", lambda: (None, key))
     await set_up(three_nodes, ca)
     await three_nodes.run("POST", CERTIFICATE)
     assert json.loads(three_nodes.store.read("priv/acme/default").text)["key"] == key  # type: ignore[union-attr]

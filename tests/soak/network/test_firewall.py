@@ -6,7 +6,7 @@ import pytest
 from lab_cluster import Cluster, address
 from lab_firewall import dropping_everything, page_answers, until_status
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(600)
 

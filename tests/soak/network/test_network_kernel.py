@@ -18,7 +18,7 @@ ip route add default via 2001:db8::1
 for a in $(seq 8); do seq -f "route add 10.$a.%g.0/24 via 192.0.2.2" 250; done | ip -batch -
 """
 GATEWAYS = """
-from kvorum.network.kernel import read
+from kvorum.host_network.kernel import read
 print(*next(link.gateways for link in read() if link.name == "eno2"))
 """
 BRIDGES = """
@@ -32,10 +32,10 @@ CARDS = ("vmbr0", "vmbr0,tag=20", "vmbr0,tag=20,trunks=1;30;40-42", "vmbr0,trunk
 RECONNECT = """
 import asyncio, json, subprocess, sys
 from unittest.mock import Mock
-from kvorum.guests.vm_config import VmConfig
-from kvorum.network.links import tap
-from kvorum.network import kernel, taps
-from kvorum.network.host import NetworkHost
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.host_network.links import tap
+from kvorum.host_network import kernel, taps
+from kvorum.host_network.host import NetworkHost
 
 def show(*command):
     return json.loads(subprocess.run(command, check=True, capture_output=True).stdout)

@@ -20,8 +20,8 @@ from lab_browser import save_screenshots, signed_in
 from lab_cluster import Cluster, _links, address, join
 from playwright.sync_api import expect
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(300)
 INTERFACES = """\

@@ -30,7 +30,7 @@ _TARGETS = {
 _NEXT_RUNS = """
 import datetime, json, sys
 from kvorum.core.calendar_event import CalendarEvent
-from kvorum.tasks.schedule import next_run
+from kvorum.api.tasks.schedule import next_run
 moment, runs = float(sys.argv[1]), {}
 for schedule in sys.argv[2:]:
     at, runs[schedule] = moment, []

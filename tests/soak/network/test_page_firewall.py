@@ -9,7 +9,7 @@ from lab_firewall import page_answers, until_status
 from page_steps import go_to, press
 from playwright.sync_api import Page, expect
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(600)
 UNDO_MS = 120_000

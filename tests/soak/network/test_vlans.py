@@ -1,6 +1,6 @@
 """Tests on a real kernel that guests' network cards get their configured VLANs and rate limits.
 
-tests/unit/guests/test_vlan.py tests the requests that we send to the kernel.
+tests/unit/host_network/test_vlan.py tests the requests that we send to the kernel.
 """
 
 from __future__ import annotations
@@ -37,9 +37,9 @@ ip link set eno1 master vmbr1
 PLUG = """
 import asyncio, json, os, select, subprocess, sys, time
 from pathlib import Path
-from kvorum.guests.vm_config import VmConfig
-from kvorum.vm.machine import announce, cards as arguments
-from kvorum.network.links import tap
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.vm.machine import announce, cards as arguments
+from kvorum.host_network.links import tap
 
 FORWARDING = "3\\n"
 tap.DEADLINE_S = 100.0  # an emulated processor is slow

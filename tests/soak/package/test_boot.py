@@ -2,7 +2,7 @@
 
 from lab_cluster import Cluster
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 NOTE_CALLS = """
 for name in sleep lxc-autostart; do

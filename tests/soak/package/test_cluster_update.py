@@ -26,9 +26,9 @@ from lab_tools.quorum_device import add_quorum_device
 from upgrade_world import checkout
 
 from kvorum import __version__
-from kvorum.lab import Lab, LabError
-from kvorum.lab.demo import SHARED_MOUNT, DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, LabError
+from kvorum.devtools.lab.demo import SHARED_MOUNT, DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(2400)
 NEWER = f"{__version__}.1"

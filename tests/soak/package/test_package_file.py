@@ -17,8 +17,8 @@ from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import cluster_update as output
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.node.updates.package_file import KEPT_S
-from kvorum.rolling import spreading
-from kvorum.rolling.spreading import Spreader
+from kvorum.workflows.rolling_update import spreading
+from kvorum.workflows.rolling_update.spreading import Spreader
 
 GIVE = f"{PATH}/package"
 

@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from system.lab.test_package import REPOSITORY, content, deb, machine, uncompressed  # noqa: F401
 
-from kvorum.lab.rootfs import in_root
+from kvorum.devtools.lab.rootfs import in_root
 
 # ruff: noqa: F811
 

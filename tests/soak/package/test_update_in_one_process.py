@@ -12,7 +12,7 @@ from updating_nodes import NEEDS_REBOOT, PATH, Machines, ended, machines_of
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import cluster_update as output
 from kvorum.core.errors import KvorumError
-from kvorum.rolling import notices, worker
+from kvorum.workflows.rolling_update import notices, worker
 
 
 @pytest.fixture

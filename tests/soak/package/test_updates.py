@@ -12,8 +12,8 @@ import pytest
 from dummy_packages import Package, Repository, source_line
 from lab_cluster import Cluster
 
-from kvorum.lab import Lab, rootfs
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, rootfs
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(900)
 RESTARTS = """echo "before the restart"

@@ -14,7 +14,7 @@ from page_steps import open_section, press
 from playwright.sync_api import Browser, Page, expect
 from three_nodes import DEADLINE_S
 
-from kvorum.acme import accounts
+from kvorum.node.acme import accounts
 
 pytestmark = pytest.mark.timeout(400)
 WAIT_MS = DEADLINE_S * 1000

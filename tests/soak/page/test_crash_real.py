@@ -19,7 +19,7 @@ from served_cluster import ServedCluster
 from skips import require_qemu
 from three_nodes import DEADLINE_S, until
 
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 
 pytestmark = pytest.mark.timeout(300)
 SLOW = {"timeout": DEADLINE_S * 1000}

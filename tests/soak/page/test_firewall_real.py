@@ -37,7 +37,7 @@ def cluster() -> Iterator[ServedCluster]:
 
 @pytest.fixture(autouse=True)
 def ignores_the_machines_routes(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.firewall.lockout.way_to", lambda caller: (None, None))
+    monkeypatch.setattr("kvorum.network.firewall.lockout.way_to", lambda caller: (None, None))
 
 
 @pytest.fixture
@@ -98,7 +98,7 @@ def test_a_kernel_that_cannot_filter_leaves_each_switch_as_it_was(
         return [*rows, cluster.nodes.config(100).settings["net0"]]
 
     monkeypatch.setattr(
-        "kvorum.firewall.methods.in_force._card",
+        "kvorum.network.firewall.methods.in_force._card",
         lambda _, port: {"key": port.key, "filter": "no-kernel" if port.has_firewall else "off"},
     )
     cluster.run(cluster.nodes.call("PUT", "/nodes/n1/firewall/options", {"enable": 1}))

@@ -17,8 +17,8 @@ from skips import require_qemu
 from three_nodes import DEADLINE_S
 
 from kvorum.core import clock
-from kvorum.guest_checks.course import PASSING_EVERY_S, Result
-from kvorum.guest_checks.probes import Probe
+from kvorum.guests.checks.course import PASSING_EVERY_S, Result
+from kvorum.guests.checks.probes import Probe
 
 LONG_MS = DEADLINE_S * 1000
 

@@ -16,8 +16,8 @@ from lab_cluster import NODES, Cluster, address, form
 from page_steps import click_tab, open_section, open_wizard
 from playwright.sync_api import Locator, Page, expect
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(900)
 LONG_MS = 120_000

@@ -10,8 +10,8 @@ from lab_cluster import address, join
 from lab_networks import ECHO, OUTSIDE, WEB, Site
 from lab_packages import download
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(2400)
 NODES = ("n1", "n2")

@@ -10,8 +10,8 @@ from lab_fixtures import kernel_image
 from lab_tools.vm import Vm
 from lab_tools.vm_image import UNUSED
 
-from kvorum.lab.guest.packages import Apt
-from kvorum.lab.rootfs import write_disk
+from kvorum.devtools.lab.guest.packages import Apt
+from kvorum.devtools.lab.rootfs import write_disk
 
 pytestmark = pytest.mark.timeout(3600)
 INSTALL = """

@@ -10,8 +10,8 @@ from lab_cluster import NODES, SHARED, address, form
 from lab_firewall import dropping_everything
 from lab_networks import ECHO, OUTSIDE, ROUTER, STREAM, WEB, Site, is_echoed
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1500)
 VM, CT, STRANGER = 100, 200, 201

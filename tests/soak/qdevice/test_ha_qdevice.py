@@ -9,10 +9,10 @@ import pytest
 from lab_cluster import SHARED, Cluster
 from lab_tools.quorum_device import add_quorum_device
 
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
 from kvorum.ha.fencing.timing import Timing
-from kvorum.lab import Lab
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(600)
 VMID, OTHER = 881, 882

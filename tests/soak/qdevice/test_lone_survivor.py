@@ -8,9 +8,9 @@ import pytest
 from lab_cluster import Cluster
 from lab_tools.quorum_device import add_quorum_device
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1200)
 WRITABLE = "touch /etc/pve/probe"

@@ -22,8 +22,8 @@ from lab_cluster import FINGERPRINT, Cluster, _links, address, join
 from kvorum.cluster.qdevice.qnetd import QnetdHost
 from kvorum.cluster.qdevice.removal import REMOVE
 from kvorum.cluster.qdevice.setup import SETUP
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 NODES = ("n1", "n2")
 THREE = (*NODES, "n3")

@@ -13,7 +13,7 @@ from msgspec import structs
 from three_nodes import DEADLINE_S, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.model import snapshot_tree as tree
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.records import failover
 from kvorum.replication.records.config import jobs

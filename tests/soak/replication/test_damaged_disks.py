@@ -15,10 +15,10 @@ import pytest
 from guest_copies import OFF, copies, power, recover
 from three_nodes import TaskFailed, ThreeNodes, until
 
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.daemons import facts
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status.reports import crm_reports
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.copies import failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Promoter

@@ -9,7 +9,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
-from kvorum.operations.migration.source import Migration
+from kvorum.guests.operations.migration.source import Migration
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.records import announcement, contents

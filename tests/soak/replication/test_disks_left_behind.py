@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from system.together.test_newer_data import fail_over
 from three_nodes import ThreeNodes, until
 
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.records.freshness_reader import FreshnessReader
 

@@ -20,14 +20,14 @@ from system.together.test_dying_disks import fail_writes, problem, start_asynchr
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.guest_errors import GuestError
+from kvorum.guests.lifecycle import disk_probe
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.vm.synchronous import graph
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status.notices import _Recoveries
-from kvorum.lifecycle import disk_probe
-from kvorum.lifecycle.disk_failures import DiskFailures
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
-from kvorum.vm.synchronous import graph
 
 # ruff: noqa: F811
 

@@ -12,11 +12,11 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests.registry import config_path
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.leftovers import Leftovers
+from kvorum.guests.operations.migration.source import Migration
 from kvorum.ha.status.reports import crm_reports
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.leftovers import Leftovers
-from kvorum.operations.migration.source import Migration
 from kvorum.replication.copies import failover_runner, failover_steps
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.promotion import Promoter

@@ -8,8 +8,8 @@ import pytest
 from depth import SOAK
 from three_nodes import ThreeNodes, until
 
-from kvorum.guests import snapshot_tree as tree
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.source import Sender

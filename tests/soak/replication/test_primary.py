@@ -11,7 +11,7 @@ from guest_copies import LOCAL, OFF, copies, mv, power, reconcile, recover, repl
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import disk_ids
+from kvorum.guests.model import disk_ids
 from kvorum.replication.copies import promotion
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper

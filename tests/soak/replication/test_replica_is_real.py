@@ -13,12 +13,12 @@ from replica_bytes import MIB, content, image, pattern, record, start, state, wr
 from snapshot_histories import add_kinds
 from three_nodes import ThreeNodes, until
 
-from kvorum.blocks.nbd import NbdError
 from kvorum.core.ids import VolumeId
-from kvorum.operations.rate import RateLimiter
+from kvorum.guests.operations.rate import RateLimiter
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
+from kvorum.storage.blocks.nbd import NbdError
 
 SLOW_KINDS = ("thin", "tank") if depth.SOAK else ()
 
@@ -129,7 +129,7 @@ async def test_an_interrupted_first_copy_sends_only_the_rest(three_nodes: ThreeN
             may_end.wait()
             raise NbdError("the copy was interrupted")
 
-    cluster.patch.setattr("kvorum.blocks.copier.FLUSH_S", 0.0)
+    cluster.patch.setattr("kvorum.storage.blocks.copier.FLUSH_S", 0.0)
     cluster.patch.setattr(RateLimiter, "wait", wait)
     await start(cluster)
     await write(cluster, 1, 0, 7)

@@ -9,8 +9,8 @@ from replica_bytes import MIB, content, image, pattern, start, write
 from small_storage import Target
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
-from kvorum.interface import Identity
-from kvorum.operations.rate import RateLimiter
+from kvorum.api.declaration import Identity
+from kvorum.guests.operations.rate import RateLimiter
 from kvorum.storage.statistics import read_records
 
 JOB = {"id": "100-0", "type": "local", "target": "n2", "schedule": "2099-1-1"}
@@ -60,7 +60,7 @@ async def test_a_storage_that_fills_during_a_run_gets_its_space_back(
             may_send.wait()
 
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.blocks.copier.FLUSH_S", 0.0)
+        patch.setattr("kvorum.storage.blocks.copier.FLUSH_S", 0.0)
         patch.setattr(RateLimiter, "wait", wait)
         if is_first:
             await cluster.call("POST", "/cluster/replication", JOB)

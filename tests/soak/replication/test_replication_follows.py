@@ -13,12 +13,12 @@ from unittest.mock import AsyncMock
 import pytest
 from three_nodes import ThreeNodes, until
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import KvorumError
-from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Origin
 from kvorum.ha.manager.waits import Cause
 from kvorum.ha.status.reports import crm_reports
-from kvorum.interface import Identity
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records import failover
 from kvorum.replication.records.freshness import Freshness, Neglect, Unusable, mark_path

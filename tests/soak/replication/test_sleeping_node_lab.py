@@ -13,10 +13,10 @@ from typing import Any
 import pytest
 from lab_cluster import Cluster
 
-from kvorum.lab import plan
-from kvorum.lab.client import Lab
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import plan
+from kvorum.devtools.lab.client import Lab
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
 from kvorum.store.absences import LATE_S
 
 pytestmark = pytest.mark.timeout(3600)

@@ -11,13 +11,13 @@ import msgspec
 import pytest
 from skips import require_qemu
 
-from kvorum.blocks import nbd, storage_daemon
-from kvorum.operations.point_in_time import Extent, PointDisk
-from kvorum.operations.rate import RateLimiter
-from kvorum.qemu.transport.remote import connect_nbd
-from kvorum.qemu.transport.serving import serve, serve_locally
+from kvorum.guests.operations.point_in_time import Extent, PointDisk
+from kvorum.guests.operations.rate import RateLimiter
+from kvorum.guests.qemu.transport.remote import connect_nbd
+from kvorum.guests.qemu.transport.serving import serve, serve_locally
 from kvorum.replication.transfer.ranges import copy
 from kvorum.storage import Source
+from kvorum.storage.blocks import nbd, storage_daemon
 
 BYTES_S, SIZE, KEYS = 125_000, 3 << 20, ("scsi0", "scsi1", "scsi2", "scsi3")
 

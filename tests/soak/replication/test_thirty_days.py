@@ -11,7 +11,7 @@ from guest_copies import LOCAL, power
 from system.together.test_earlier_states import cloned, fail_over, migrate, points
 from three_nodes import ThreeNodes
 
-from kvorum.guests.snapshot_tree import restore_points
+from kvorum.guests.model.snapshot_tree import restore_points
 
 START = datetime(2024, 1, 1)
 MINUTES_APART = {9: 60, 29: 40}
@@ -46,7 +46,7 @@ async def mark_in(cluster: ThreeNodes, point: str) -> int:
 @pytest.mark.timeout(2400)
 async def test_each_run_leaves_exactly_the_points_of_the_rules(three_nodes: ThreeNodes) -> None:
     cluster, clock = three_nodes, SimpleNamespace(monotonic=time.monotonic, time=START.timestamp)
-    for module in ("operations.point_in_time.points", "replication.transfer.renewal"):
+    for module in ("guests.operations.point_in_time.points", "replication.transfer.renewal"):
         cluster.patch.setattr(f"kvorum.{module}.time", clock)
     await cluster.create(100, scsi0=LOCAL, start=1)
     job = {"id": "100-0", "target": "n2", "schedule": "2099-1-1"}

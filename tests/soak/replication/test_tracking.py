@@ -11,7 +11,7 @@ from replica_bytes import image
 from system.together.test_tracked_changes import DATA_MIB, Disk, disk, world_fixture  # noqa: F401
 from three_nodes import until
 
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.sync import source
 
 # ruff: noqa: F811

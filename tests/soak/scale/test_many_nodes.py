@@ -11,9 +11,9 @@ from lab_cluster import Cluster
 from lab_power import DAEMONS, SLOW_S, resets
 
 from kvorum.cluster.size import SUPPORTED_NODES
-from kvorum.lab import Lab
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(3600)
 COUNT = int(os.environ.get("KVORUM_SCALE_NODES", SUPPORTED_NODES))

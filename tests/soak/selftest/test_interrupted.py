@@ -8,9 +8,9 @@ import pytest
 from system.together.test_selftest import PATH, nodes, traces  # noqa: F401
 from three_nodes import ThreeNodes
 
-from kvorum.selftest.agent import Agent
-from kvorum.selftest.steps import Step
-from kvorum.tasks import TaskRunner
+from kvorum.api.tasks import TaskRunner
+from kvorum.workflows.selftest.agent import Agent
+from kvorum.workflows.selftest.steps import Step
 
 STEPS = "create start snapshot roll-back delete-snapshot back-up restore add-job replicate migrate"
 

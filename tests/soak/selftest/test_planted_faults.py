@@ -10,9 +10,9 @@ from lab_cluster import NODES, form
 from lab_power import resets
 from lab_selftest import Site
 
-from kvorum.lab import Lab
-from kvorum.lab.lossy_backing import IGNORE_FLUSHES
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.lossy_backing import IGNORE_FLUSHES
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(900)
 
@@ -30,7 +30,7 @@ while True:
 LOSSY_UNIT = """[Unit]
 Before=pvedaemon.service
 [Service]
-ExecStart=/usr/lib/kvorum/bin/python -m kvorum.lab.lossy /srv/%i.disk /srv/%i 1
+ExecStart=/usr/lib/kvorum/bin/python -m kvorum.devtools.lab.lossy /srv/%i.disk /srv/%i 1
 ExecStartPost=sh -c 'until mountpoint -q /srv/%i; do sleep 0.1; done'
 ExecStop=umount -l /srv/%i
 [Install]

@@ -9,9 +9,9 @@ from lab_cluster import Cluster
 from lab_selftest import Site
 from lab_tools.quorum_device import add_quorum_device
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 
 @pytest.mark.timeout(1200)

@@ -13,7 +13,7 @@ from lab_cluster import roots_of
 from lab_fixtures import lab_factory
 from lab_servers import Server, form_cluster, wait_for_three_votes
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 PLAN = Plan(0, servers=2, fresh=1)
 """The QDevice is a server too, because a container would find the servers' slow heartbeats late."""

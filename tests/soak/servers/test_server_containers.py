@@ -9,8 +9,8 @@ import pytest
 from lab_servers import Server, add_thin_pools
 from lab_tools.vm import PYTHON
 
-from kvorum.lab.commands import find_deb
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.commands import find_deb
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(10800)
 

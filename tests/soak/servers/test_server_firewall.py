@@ -11,8 +11,8 @@ from contextlib import suppress
 import pytest
 from lab_servers import LIMIT_S, Server
 
-from kvorum.lab import Lab
-from kvorum.lab.guest.ring import address_of
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.guest.ring import address_of
 
 pytestmark = pytest.mark.timeout(10800)
 

@@ -13,8 +13,8 @@ import pytest
 from lab_packages import download
 from lab_servers import LIMIT_S, Server
 
-from kvorum.lab.plan import Plan
-from kvorum.lab.server.setup import CARD
+from kvorum.devtools.lab.plan import Plan
+from kvorum.devtools.lab.server.setup import CARD
 
 pytestmark = pytest.mark.timeout(3600)
 ROUTER, PREFIX, ROUTE = "198.18.10.254", "fd00:10::", "198.18.77.0/24"

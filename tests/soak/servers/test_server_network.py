@@ -8,8 +8,8 @@ from __future__ import annotations
 import pytest
 from lab_servers import LIMIT_S, Guest, Server
 
-from kvorum.lab.plan import Plan
-from kvorum.lab.server.setup import CARD
+from kvorum.devtools.lab.plan import Plan
+from kvorum.devtools.lab.server.setup import CARD
 
 pytestmark = pytest.mark.timeout(3600)
 FILE = "/etc/network/interfaces"

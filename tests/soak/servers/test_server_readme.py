@@ -15,10 +15,10 @@ from lab_servers import LIMIT_S, Guest, Server, guest_arguments
 from lab_terminal import converse
 from manual import ROOT
 
-from kvorum.lab import image
-from kvorum.lab.commands import find_deb
-from kvorum.lab.guest.ring import address_of
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import image
+from kvorum.devtools.lab.commands import find_deb
+from kvorum.devtools.lab.guest.ring import address_of
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(14400)
 SMALL_DISK = "--disk-size 256M"

@@ -17,12 +17,12 @@ from snapshot_histories import BLOCK, KINDS, MIB, Guest, add_kinds, volumes
 from three_nodes import Task, TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.registry import config_path
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration import history_receiver
-from kvorum.operations.migration.handover import TargetNode
-from kvorum.operations.migration.history_sender import HistorySender
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.migration import history_receiver
+from kvorum.guests.operations.migration.handover import TargetNode
+from kvorum.guests.operations.migration.history_sender import HistorySender
 from kvorum.replication.copies.migration import ReplicaCopies
 from kvorum.storage import Storages
 from kvorum.store import Rename

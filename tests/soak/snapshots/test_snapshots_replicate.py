@@ -18,10 +18,10 @@ from three_nodes import DEADLINE_S, Task, TaskFailed, ThreeNodes, until
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.registry import config_path
-from kvorum.operations.migration import differences
-from kvorum.operations.point_in_time import PointsInTime, running
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.migration import differences
+from kvorum.guests.operations.point_in_time import PointsInTime, running
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records.config import FILE as JOBS

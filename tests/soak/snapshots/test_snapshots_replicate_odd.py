@@ -7,8 +7,8 @@ from snapshot_histories import BLOCK, MIB, Guest, add_kinds, tool
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.registry import config_path
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.registry import config_path
 from kvorum.replication.copies.point_snapshots import UNDO_NOTE
 from kvorum.replication.records import carried
 from kvorum.replication.transfer.replicas import Replicas

@@ -10,7 +10,7 @@ from permits import ANYTHING
 from three_nodes import ThreeNodes
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.registry import config_path
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.storage import Storages
 from kvorum.storage.kinds.zfspool import storage as zfspool

@@ -12,10 +12,10 @@ import pytest
 from three_nodes import Node, TaskFailed, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, Unreachable
-from kvorum.guests.registry import config_path
-from kvorum.operations.migration.preparation import Preparation
-from kvorum.operations.migration.request import Request
-from kvorum.operations.migration.target import Incoming
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.migration.preparation import Preparation
+from kvorum.guests.operations.migration.request import Request
+from kvorum.guests.operations.migration.target import Incoming
 
 LIVE = {"target": "n2", "online": 1, "with-local-disks": 1}
 
@@ -169,8 +169,8 @@ async def test_a_migration_that_fails_on_both_nodes_at_once_logs_no_traceback(
         raise KvorumError("its QEMU has ended")
 
     await three_nodes.create(100, start=1)
-    three_nodes.patch.setattr("kvorum.operations.migration.source.Migration._set_up", refuse)
-    three_nodes.patch.setattr("kvorum.operations.migration.source.TargetNode.prepare", refuse)
+    three_nodes.patch.setattr("kvorum.guests.operations.migration.source.Migration._set_up", refuse)
+    three_nodes.patch.setattr("kvorum.guests.operations.migration.source.TargetNode.prepare", refuse)
     with pytest.raises(KvorumError, match="its QEMU has ended"):
         await three_nodes.run("POST", "/nodes/n1/qemu/100/migrate", {"target": "n2", "online": 1})
     gc.collect()

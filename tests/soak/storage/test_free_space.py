@@ -16,18 +16,18 @@ from restic_repository import PASSWORD as RESTIC_PASSWORD
 from restic_repository import create_repository
 from three_nodes import TaskFailed, ThreeNodes, until
 
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.restore import live
 from kvorum.backup.restore.resuming import LiveRestores
 from kvorum.core import reconciler
 from kvorum.core.errors import KvorumError
-from kvorum.operations.disk_move import mirror
-from kvorum.operations.migration import source as migration_source
-from kvorum.operations.migration.history_sender import HistorySender
-from kvorum.qemu import seeding
+from kvorum.guests.operations.disk_move import mirror
+from kvorum.guests.operations.migration import source as migration_source
+from kvorum.guests.operations.migration.history_sender import HistorySender
+from kvorum.guests.qemu import seeding
 from kvorum.storage import Source
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.storages import STATUS_DEADLINE_S
-from kvorum.tasks import TaskRunner
 
 LIVE = {"target": "n2", "online": 1, "with-local-disks": 1}
 SIZE_MIB = 128

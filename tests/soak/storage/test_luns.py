@@ -9,8 +9,8 @@ from fake_iscsi import LUN, MIB, TARGET, FakeTarget
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu import block_nodes
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.qemu import block_nodes
 
 
 @pytest.fixture

@@ -8,7 +8,7 @@ import pytest
 from lab_cluster import SCRIPTS, roots_of
 from lab_tools.vm import Vm, image_of
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 STEPS = ["directory", "partitions", "lvm", "thick", "zfs", "crashes"]
 

@@ -11,8 +11,8 @@ from fake_lvm import FakeLvm
 from three_nodes import NAMES, ThreeNodes, until
 
 from kvorum.core.errors import KvorumError
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import NbdClient
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.point_in_time import NbdClient
 from kvorum.replication.records.config import jobs
 from kvorum.storage.kinds.lvm import erasing
 

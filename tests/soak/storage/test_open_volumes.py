@@ -15,10 +15,10 @@ from three_nodes import ThreeNodes, until
 from vanishing_kind import VanishingStorage
 
 from kvorum.core.ids import VolumeId
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.disk_move.move import Mover
-from kvorum.operations.migration.source import Migration
-from kvorum.operations.snapshots import memory
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.disk_move.move import Mover
+from kvorum.guests.operations.migration.source import Migration
+from kvorum.guests.operations.snapshots import memory
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import StorageError, Storages, opened
 from kvorum.storage.kinds.registry import KINDS, entry_of

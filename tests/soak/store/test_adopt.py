@@ -12,11 +12,11 @@ from pathlib import Path
 import pytest
 from corosync_ring import corosync_ring, unavailable
 
+from kvorum.api.declaration import Context, Identity, NoParameters, Services
 from kvorum.cluster.methods import adoption
 from kvorum.cluster.methods.adoption import Adopt
 from kvorum.core.errors import Conflict, NoQuorum
 from kvorum.core.paths import Paths
-from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.store import StoreClient, set_aside
 from kvorum.store.daemon import running_store
 from kvorum.store.protocol.messages import Ballot

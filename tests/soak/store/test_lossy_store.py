@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 WRITE = """
 import os, sys

@@ -19,8 +19,8 @@ from store_faults import StepResult, carry_out, plan
 from store_judge import disagreements, judge, operations
 from store_writers import WRITERS, Writers, read_contents, wait_until_writable
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 SECONDS = 600.0 if SOAK else 40.0
 SEED = int(os.environ.get("KVORUM_FAULTS_SEED") or (random.randrange(1 << 32) if SOAK else 1))

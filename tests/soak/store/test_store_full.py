@@ -8,7 +8,7 @@ import time
 import pytest
 from lab_cluster import NODES, Cluster, address, form, join
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 GUESTS = 2000
 FIRST = 10_000

@@ -6,7 +6,7 @@ import json
 
 from lab_cluster import Cluster
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 WITHDRAW = """
 set -e

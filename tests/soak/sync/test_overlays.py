@@ -14,10 +14,10 @@ from sync_world import JOB, World, running_world
 from three_nodes import until
 
 from kvorum.core.ids import VolumeId
+from kvorum.guests.vm.synchronous.overlays import OverlayGraph
 from kvorum.replication.transfer import target
 from kvorum.replication.transfer.overlays import Overlays
 from kvorum.replication.transfer.target import Receiver
-from kvorum.vm.synchronous.overlays import OverlayGraph
 
 STEPS = ("transaction", "blockdev-reopen", "block-commit", "job-complete", "job-finalize", "job-dismiss")
 
@@ -57,7 +57,7 @@ async def halt_before(world: World, step: str, byte: int) -> None:
 
 async def test_a_new_daemon_completes_each_step_in_the_same_session(world: World) -> None:
     cluster, session = world.cluster, world.session
-    cluster.patch.setattr("kvorum.vm.synchronous.graph.SILENCE_S", 600.0)
+    cluster.patch.setattr("kvorum.guests.vm.synchronous.graph.SILENCE_S", 600.0)
     for byte, step in enumerate(STEPS, 7):
         await halt_before(world, step, byte)
         await cluster["n2"].restart_daemon()

@@ -17,7 +17,8 @@ from three_nodes import DEADLINE_S, TaskFailed, until
 from kvorum.cli.output import ha as ha_output
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.vm.synchronous import graph
 from kvorum.notifications.delivery import Deliveries
 from kvorum.replication.records import failover
 from kvorum.replication.records.reports import SyncState
@@ -25,7 +26,6 @@ from kvorum.replication.sync import problems, source
 from kvorum.replication.transfer.storages import StorageVolumes
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
-from kvorum.vm.synchronous import graph
 
 
 async def outlook(world: World) -> str:

@@ -12,9 +12,9 @@ from three_nodes import until
 from updating_nodes import NEEDS_REBOOT, PATH, ended, machines_of
 
 from kvorum.core.recovery import DaemonLog
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.daemons import node_shutdown
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.lifecycle.manager import GuestManager
 
 
 @pytest.fixture

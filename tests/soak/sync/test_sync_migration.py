@@ -18,9 +18,9 @@ from three_nodes import TaskFailed, until
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.operations.migration import target as incoming
-from kvorum.operations.migration.sequence import Do
-from kvorum.operations.migration.source import Migration
+from kvorum.guests.operations.migration import target as incoming
+from kvorum.guests.operations.migration.sequence import Do
+from kvorum.guests.operations.migration.source import Migration
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.records import failover
@@ -228,7 +228,7 @@ async def test_a_daemon_restarts_in_the_middle(
             if node == "n1":
                 patch.setattr(Migration, "_attempt", nothing)
                 patch.setattr(SyncTurn, "undo", nothing)
-                patch.setattr("kvorum.operations.volumes.unfinished.Unfinished._clean_up", nothing)
+                patch.setattr("kvorum.guests.operations.volumes.unfinished.Unfinished._clean_up", nothing)
                 goes_on.set()
                 await cluster[node]._stop_daemon()
         await (cluster[node]._start_daemon() if node == "n1" else cluster[node].restart_daemon())
@@ -272,7 +272,9 @@ async def test_a_qemu_that_a_migration_has_left_behind_does_not_prevent_a_failov
     async with halted_after(world, Do.RESUME_TARGET) as goes_on:
         with pytest.MonkeyPatch.context() as patch:
             for step in ("migration.source.Migration._attempt", "volumes.unfinished.Unfinished._clean_up"):
-                patch.setattr(f"kvorum.operations.{step}", AsyncMock(side_effect=asyncio.CancelledError))
+                patch.setattr(
+                    f"kvorum.guests.operations.{step}", AsyncMock(side_effect=asyncio.CancelledError)
+                )
             goes_on.set()
             await cluster["n1"]._stop_daemon()
     await world.witness.sees_writes("n2")

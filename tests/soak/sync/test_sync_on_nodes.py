@@ -13,9 +13,9 @@ from lab_cluster import Cluster
 from lab_sync import DEADLINE_S, Pair, settings
 from lab_tools.quorum_device import add_quorum_device
 
-from kvorum.lab import Lab, LabError
-from kvorum.lab.demo import DemoCluster
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, LabError
+from kvorum.devtools.lab.demo import DemoCluster
+from kvorum.devtools.lab.plan import Plan
 
 if TYPE_CHECKING:
     from lab_cluster import GuestFactory

@@ -12,8 +12,8 @@ from sync_world import JOB, KEYS, World, world_fixture  # noqa: F401
 from three_nodes import until
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests import snapshot_tree as tree
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
 from kvorum.replication.transfer.target import Receiver
 
 

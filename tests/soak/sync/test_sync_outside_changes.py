@@ -12,7 +12,7 @@ from three_nodes import until
 
 from kvorum.cluster.methods import votes
 from kvorum.core.ids import VolumeId
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.registry import config_path
 from kvorum.ha import closing
 from kvorum.replication.records import primary
 from kvorum.replication.records.reports import SyncState

@@ -12,10 +12,10 @@ from driven_clock import elapse
 from sync_world import JOB, KEYS, World, unanswered_store, world_fixture  # noqa: F401
 from three_nodes import until
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import ParameterError
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha import closing
-from kvorum.interface import Identity
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.replication.records import failover
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.records.reports import SyncState

@@ -30,18 +30,18 @@ from skips import needs_qemu
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import GuestError, QmpLost
-from kvorum.guests.gate import Origin
-from kvorum.qemu import block_nodes, nbd_server
-from kvorum.qemu import sync_nodes as nodes
-from kvorum.qemu.dirty_bitmaps import adding
-from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.host_resources import PlainHostResources
-from kvorum.qemu.nbd_server import _Handshake
+from kvorum.guests.model.gate import Origin
+from kvorum.guests.qemu import block_nodes, nbd_server
+from kvorum.guests.qemu import sync_nodes as nodes
+from kvorum.guests.qemu.dirty_bitmaps import adding
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.qemu.nbd_server import _Handshake
+from kvorum.guests.vm.synchronous import graph
+from kvorum.guests.vm.synchronous.graph import Graph, Phase, State
+from kvorum.guests.vm.synchronous.probe import Probe
+from kvorum.guests.vm.synchronous.server import ReplicaServer
 from kvorum.storage import Source
-from kvorum.vm.synchronous import graph
-from kvorum.vm.synchronous.graph import Graph, Phase, State
-from kvorum.vm.synchronous.probe import Probe
-from kvorum.vm.synchronous.server import ReplicaServer
 
 MIB = 1 << 20
 FORMATS = {"scsi0": "qcow2", "virtio1": "raw"}

@@ -10,12 +10,12 @@ from three_nodes import ThreeNodes, until
 
 from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.status.crashes import Crash
-from kvorum.guests.status.statistics import read_records
-from kvorum.lifecycle.container_runner import ContainerRunner
-from kvorum.lifecycle.failed_applications import HEALTHY_S, LONGEST_PAUSE_S
-from kvorum.lifecycle.host_boot import HostGuests
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.container_runner import ContainerRunner
+from kvorum.guests.lifecycle.failed_applications import HEALTHY_S, LONGEST_PAUSE_S
+from kvorum.guests.lifecycle.host_boot import HostGuests
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.status.crashes import Crash
+from kvorum.guests.model.status.statistics import read_records
 
 # ruff: noqa: F811
 

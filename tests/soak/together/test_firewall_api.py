@@ -15,12 +15,12 @@ from go_types import type_faults
 from known_api import known_methods, shape_faults
 from three_nodes import ThreeNodes, until
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.firewall import lockout, stored, trial
-from kvorum.firewall.loader import Loader, State
-from kvorum.firewall.methods import trial as trial_methods
-from kvorum.firewall.model import CLUSTER_FILE, BrokenRule
-from kvorum.interface import Identity
+from kvorum.network.firewall import lockout, stored, trial
+from kvorum.network.firewall.loader import Loader, State
+from kvorum.network.firewall.methods import trial as trial_methods
+from kvorum.network.firewall.model import CLUSTER_FILE, BrokenRule
 from kvorum.store import Delete
 
 DC, HOST, TRIAL = "/cluster/firewall", "/nodes/n2/firewall", "/kvorum/firewall/trial"

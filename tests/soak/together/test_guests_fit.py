@@ -9,8 +9,8 @@ from three_nodes import NAMES, TaskFailed, ThreeNodes, until
 
 from kvorum.core import clock
 from kvorum.core.reconciler import TICK_S
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.placement import offers
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.placement import offers
 
 SHARED, ISO, HOOK = "shared:0.01", "iso/a.iso", "snippets/hook"
 

@@ -12,13 +12,13 @@ from kvorum.backup.vzdump.hold import Holds, Record
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Recovery, Urgency
-from kvorum.guests.gate import Kind, Operation, Origin, gate
-from kvorum.guests.registry import config_path
+from kvorum.guests.lifecycle import hooks
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.vm import runner as vm_runner
+from kvorum.guests.model.gate import Kind, Operation, Origin, gate
+from kvorum.guests.model.registry import config_path
 from kvorum.ha.requests import managed, moves
 from kvorum.ha.status import reports
-from kvorum.lifecycle import hooks
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.vm import runner as vm_runner
 from kvorum.store.edits import edit_file
 
 VM = "/nodes/n1/qemu/100"

@@ -10,11 +10,11 @@ from chat_services import chat_services
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, Unreachable
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.settings.changes import read_status
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.notifications import cluster_state
+from kvorum.monitoring.alerts import cluster_state
+from kvorum.monitoring.problems import returns
 from kvorum.notifications.conditions import NODE_BACK, Conditions
-from kvorum.problems import returns
 from kvorum.replication.jobs.notice import NOTIFY_AT_FAILURES
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.transfer.source import Sender

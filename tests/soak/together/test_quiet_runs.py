@@ -13,7 +13,7 @@ from three_nodes import TaskFailed, ThreeNodes, until
 from typical_guest import TypicalGuest, qemu_img
 
 from kvorum.core.ids import VolumeId
-from kvorum.operations.point_in_time import PointsInTime
+from kvorum.guests.operations.point_in_time import PointsInTime
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import JobLog, Runner
 from kvorum.replication.records.config import jobs

@@ -14,11 +14,11 @@ from crossing_remedies import request_of
 from plain_containers import cluster, image, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import DEADLINE_S, ThreeNodes, until
 
-from kvorum.corosync.configuration import Configuration
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import config_file
-from kvorum.operations.container import image_change
-from kvorum.tasks import TaskRunner
+from kvorum.api.tasks import TaskRunner
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import config_file
+from kvorum.guests.operations.container import image_change
+from kvorum.store.corosync.configuration import Configuration
 
 pytestmark = [needs_mounts, pytest.mark.timeout(400)]
 VM, CONTAINER, APPLICATION, SECRET = 100, 101, 102, "secret-of-the-database"
@@ -43,7 +43,7 @@ async def nodes(cluster: ThreeNodes) -> ThreeNodes:  # noqa: F811
 
     cluster.patch.setattr(cluster, "set_online", set_online)
     cluster.patch.setattr(image_change, "WATCH_S", 0)
-    cluster.patch.setattr("kvorum.lifecycle.host_boot.LOOK_S", 0)
+    cluster.patch.setattr("kvorum.guests.lifecycle.host_boot.LOOK_S", 0)
     cluster.patch.setattr("kvorum.backup.restore_test.boot.SETTLE_S", 0.1)
     cluster.patch.setattr("kvorum.backup.restore_test.isolation.RESERVE_BYTES", 0)
     return cluster

@@ -18,18 +18,18 @@ from plain_containers import cluster, create, needs_mounts, plain_runner, root_o
 from sample_archives import write_archive
 from three_nodes import ThreeNodes, until
 
+from kvorum.api.declaration import Identity, Streamed
 from kvorum.core import programs
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.recovery import DaemonLog
-from kvorum.file_restore import extraction, readers
-from kvorum.file_restore.reader.mounted import MountedTree
-from kvorum.file_restore.reader.protocol import OpenContainer
-from kvorum.file_restore.reader.server import Server
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.interface import Identity, Streamed
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Origin
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.server.peers import form_fields
+from kvorum.workflows.file_restore import extraction, readers
+from kvorum.workflows.file_restore.reader.mounted import MountedTree
+from kvorum.workflows.file_restore.reader.protocol import OpenContainer
+from kvorum.workflows.file_restore.reader.server import Server
 
 pytestmark = needs_mounts
 LIST = "/kvorum/nodes/{}/file-restore/list"

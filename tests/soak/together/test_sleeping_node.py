@@ -15,11 +15,11 @@ from three_nodes import ThreeNodes, until
 from kvorum.backup.restore.remote import Exports
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.ha.status import failures
+from kvorum.monitoring.verdict.wording import sentence
 from kvorum.node import node_config
 from kvorum.node.services import ServiceControl
 from kvorum.node.sleep.alarms import Alarms, Armed
 from kvorum.node.sleep.own_absence import CHECKS_S, OwnAbsence
-from kvorum.protection.wording import sentence
 from kvorum.replication.jobs.verifier import Verifier
 from kvorum.replication.records import verified
 from kvorum.replication.records.config import jobs

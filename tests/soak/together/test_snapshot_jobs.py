@@ -14,17 +14,17 @@ from plain_containers import cluster, create, needs_mounts, plain_runner, root_o
 from three_nodes import ThreeNodes, until
 from typical_guest import TypicalGuest
 
+from kvorum.api.declaration import Identity
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.snapshot_jobs import runner
 from kvorum.backup.snapshot_jobs.runner import SnapshotJobs
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Kind, Operation, Origin, gate
-from kvorum.interface import Identity
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots.disks import Disks
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Kind, Operation, Origin, gate
+from kvorum.guests.operations.snapshots.disks import Disks
 from kvorum.storage.model import StorageStatus
-from kvorum.tasks import TaskRunner
 
 # ruff: noqa: F811
 LOCAL = "local:0.01,format=qcow2"
@@ -91,7 +91,11 @@ class Calendar:
         clock = SimpleNamespace(
             monotonic=time.monotonic, tzset=time.tzset, time=lambda: self._now.timestamp()
         )
-        for module in ("tasks.scheduler", "backup.snapshot_jobs.runner", "operations.snapshots.snapshots"):
+        for module in (
+            "api.tasks.scheduler",
+            "backup.snapshot_jobs.runner",
+            "guests.operations.snapshots.snapshots",
+        ):
             nodes.patch.setattr(f"kvorum.{module}.time", clock)
 
     async def run_at(self, now: datetime) -> None:

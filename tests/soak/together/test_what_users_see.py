@@ -8,9 +8,9 @@ import pytest
 from chat_services import chat_services
 from three_nodes import ThreeNodes, until
 
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.status import failures
-from kvorum.lifecycle.manager import GuestManager
 
 
 async def test_a_stopped_guest_stays_stopped_while_it_migrates(

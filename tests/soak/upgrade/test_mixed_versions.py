@@ -25,8 +25,8 @@ from upgrade_guests import (
 )
 from upgrade_world import LAST_RELEASE, World, released_roots
 
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(2400)
 

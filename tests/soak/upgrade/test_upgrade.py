@@ -39,10 +39,10 @@ from upgrade_world import (
     writing,
 )
 
-from kvorum.lab import Lab
-from kvorum.lab.demo import Demonstration, Watches
-from kvorum.lab.demo_figures import Audit, audit, counts, longest_gap_s
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.demo import Demonstration, Watches
+from kvorum.devtools.lab.demo_figures import Audit, audit, counts, longest_gap_s
+from kvorum.devtools.lab.plan import Plan
 from kvorum.store.cluster_log import MAX_LOG_ENTRIES
 
 SILENCE_S = 5.0

@@ -12,8 +12,8 @@ from soak.package.test_cluster_update import NEEDS_REBOOT, WAIT_S, Site
 from upgrade_world import LAST_RELEASE, checkout, released_roots, running_version
 
 from kvorum import __version__
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(2400)
 

@@ -11,8 +11,8 @@ from lab_power import DAEMONS, SLOW_S, has_rebooted, resets
 from upgrade_guests import WAIT_S, create, protect, upgrade, wait_until_protected
 from upgrade_world import LAST_RELEASE, logged_in, released_roots
 
-from kvorum.lab import Lab, LabError
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, LabError
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(2400)
 VMID = 730

@@ -20,8 +20,8 @@ from upgrade_world import (
 )
 
 from kvorum import __version__
-from kvorum.lab import Lab
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1800)
 OLD = RELEASES[-2]

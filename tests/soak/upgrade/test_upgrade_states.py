@@ -24,7 +24,7 @@ from upgrade_guests import (
 )
 from upgrade_world import LAST_RELEASE, released_roots
 
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(3600)
 ROLLED_BACK, MIGRATED, RECOVERED, BUSY, CLONE = 801, 802, 803, 805, 900

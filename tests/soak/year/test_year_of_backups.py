@@ -33,13 +33,13 @@ from restic_repository import needs_restic
 from restic_servers import Server, needs_servers, serving
 from three_nodes import ThreeNodes, running_cluster
 
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.places.debts import Twins
 from kvorum.notifications import Event
 from kvorum.notifications.notifier import Notifier
 from kvorum.storage.model import StorageStatus
-from kvorum.tasks import TaskRunner
 
 ARCHIVE_NIGHTS, RESTIC_NIGHTS = map(int, (os.environ.get("KVORUM_YEAR_NIGHTS") or "305,60").split(","))
 SERVERS, SERVER_BYTES, DATA_MIB = ("n1", "n2"), 2000 * MIB, 400
@@ -295,9 +295,9 @@ async def two_servers(root: Path, patch: pytest.MonkeyPatch) -> AsyncIterator[Ye
     patch.setattr("kvorum.backup.restore_test.boot.wait_for_boot", AsyncMock(return_value="it has started"))
     patch.setattr("kvorum.backup.restore_test.isolation.RESERVE_BYTES", 0)
     patch.setattr("kvorum.backup.places.debts.RETRY_S", (1.0, 5.0))
-    patch.setattr("kvorum.protection.backup_lister.REST", 0)
-    patch.setattr("kvorum.protection.backup_lister.FOLDER_EVERY_S", 5.0)
-    patch.setattr("kvorum.protection.setup.task.VERDICT_S", 120.0)
+    patch.setattr("kvorum.monitoring.verdict.backup_lister.REST", 0)
+    patch.setattr("kvorum.monitoring.verdict.backup_lister.FOLDER_EVERY_S", 5.0)
+    patch.setattr("kvorum.workflows.protect.task.VERDICT_S", 120.0)
     patch.setattr("three_nodes.DEADLINE_S", 900.0)
     async with running_cluster(root) as cluster:
         year = Year(cluster, clock)

@@ -6,8 +6,8 @@ pytestmark = pytest.mark.timeout(3600)
 FIND = """
 import asyncio
 from pathlib import Path
-from kvorum.network.host import NetworkHost
-from kvorum.network.interfaces import Interfaces
+from kvorum.host_network.host import NetworkHost
+from kvorum.host_network.interfaces import Interfaces
 from kvorum.node.disks.health import Health, Tools
 from kvorum.node.network_problems import _problems_of_bonds
 

@@ -34,9 +34,9 @@ zfs snapshot -r tank@daily
 
 PFLASH = """
 import json, subprocess
-from kvorum.guests.config import Disk
-from kvorum.qemu.disks import Drive, blockdev, node_name
-from kvorum.vm.machine.firmware import guest_visible_bytes
+from kvorum.guests.model.config import Disk
+from kvorum.guests.qemu.disks import Drive, blockdev, node_name
+from kvorum.guests.vm.machine.firmware import guest_visible_bytes
 
 path = "/dev/zvol/tank/vms/other-100-disk-0"
 drive = Drive(path, "raw", True, size_bytes=guest_visible_bytes("efidisk0", 1 << 20))
@@ -54,7 +54,7 @@ print(subprocess.run(command, input=asked, capture_output=True, text=True, check
 MIRROR = """
 import json, subprocess
 from pathlib import Path
-from kvorum.operations.clone.running import _node
+from kvorum.guests.operations.clone.running import _node
 
 size = 540_672
 Path("/tmp/source").write_bytes(b"\x07" * size)

@@ -23,11 +23,11 @@ from lab_terminal import converse
 from lab_tools import vm_zfs
 from manual import missing_line
 
-from kvorum.lab import Lab
-from kvorum.lab.cache import cache_dir, cached_folder
-from kvorum.lab.guest.packages import Apt
-from kvorum.lab.plan import Plan
-from kvorum.lab.rootfs import in_root
+from kvorum.devtools.lab import Lab
+from kvorum.devtools.lab.cache import cache_dir, cached_folder
+from kvorum.devtools.lab.guest.packages import Apt
+from kvorum.devtools.lab.plan import Plan
+from kvorum.devtools.lab.rootfs import in_root
 
 pytestmark = pytest.mark.timeout(14400)
 PLAN = Plan(0, servers=2, fresh=1)

@@ -1,3 +1,3 @@
 """Provides the fixtures of the quick tests of access."""
 
-from unit.access.conftest import *  # noqa: F403
+from unit.api.access.conftest import *  # noqa: F403

@@ -18,11 +18,11 @@ from access_world import World
 from cryptography.hazmat.primitives import serialization
 from memory_store import MemoryStore
 
-from kvorum.access import sessions
-from kvorum.access.authentication import Credentials
-from kvorum.access.directory import client, link, realm
-from kvorum.access.directory.settings import Directory
-from kvorum.access.files.domains_cfg import RealmEntry
+from kvorum.api.access import sessions
+from kvorum.api.access.authentication import Credentials
+from kvorum.api.access.directory import client, link, realm
+from kvorum.api.access.directory.settings import Directory
+from kvorum.api.access.files.domains_cfg import RealmEntry
 from kvorum.cluster.keys import certificates
 from kvorum.core.errors import AuthenticationError, KvorumError, ParameterError
 from kvorum.store import Edit

@@ -33,10 +33,10 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.reconciler import until
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.operations.disk_move import mirror
-from kvorum.operations.restoring import RestoreOptions
-from kvorum.qemu.guest import RunningGuest
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.operations.disk_move import mirror
+from kvorum.guests.operations.restoring import RestoreOptions
+from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 

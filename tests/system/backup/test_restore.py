@@ -19,7 +19,8 @@ from skips import needs_qemu
 from stand_ins import Everything
 from tenants import Rights
 
-from kvorum.access import read_users
+from kvorum.api.access import read_users
+from kvorum.api.declaration import Context, Identity, Work
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.plan import NodeResources, plan_of
 from kvorum.backup.restore.remote import RemoteArchives
@@ -27,12 +28,11 @@ from kvorum.backup.restore.requests import RestoreWork
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.gate import Kind, Operation, Participant
-from kvorum.interface import Context, Identity, Work
-from kvorum.operations.restoring import RestoreOptions
-from kvorum.operations.vm.methods.configuration import create
-from kvorum.operations.vm.methods.settings import CreateParameters
-from kvorum.operations.volumes.unfinished import VolumeOperation
+from kvorum.guests.model.gate import Kind, Operation, Participant
+from kvorum.guests.operations.restoring import RestoreOptions
+from kvorum.guests.operations.vm.methods.configuration import create
+from kvorum.guests.operations.vm.methods.settings import CreateParameters
+from kvorum.guests.operations.volumes.unfinished import VolumeOperation
 from kvorum.storage.images import operations
 
 NO_OTHER_NODES = RemoteArchives(Nobody(), Path("/nonexistent"))

@@ -16,6 +16,8 @@ from saved_guest import Saved
 from skips import needs_qemu
 from stand_ins import Everything
 
+from kvorum.api.declaration import Authority, Services, Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.vzdump import start_job
 from kvorum.backup.restore.plan import NodeResources, Plan, plan_of
@@ -26,19 +28,17 @@ from kvorum.backup.restore_test.runner import RestoreTests
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.backup.worker import client
-from kvorum.blocks.nbd import NbdError
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.sections import Section
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Authority, Services, Work
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.destroy import Removal
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.destroy import Removal
 from kvorum.storage import Storages, Volume
+from kvorum.storage.blocks.nbd import NbdError
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.model import StorageStatus, Verification
-from kvorum.tasks import TaskRunner
 
 MIB, GIB = 1 << 20, 1 << 30
 CONFIG = """\

@@ -27,26 +27,26 @@ from saved_guest import Saved
 from skips import needs_qemu
 from stand_ins import Everything
 
+from kvorum.api.declaration import Authority, Services, Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.errors import BackupError
 from kvorum.backup.methods.vzdump import start_job
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.vzdump.defaults import BUILT_IN, DefaultsFile
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.backup.vzdump.job import BackupJobs
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import backup_storage
 from kvorum.backup.worker import client
 from kvorum.core.errors import ParameterError
 from kvorum.core.sections import Section
-from kvorum.guests.gate import Operation
-from kvorum.interface import Authority, Services, Work
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Operation
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.kinds.directory.attributes import record_path, record_text
 from kvorum.storage.kinds.network import directory
 from kvorum.storage.model import Made, StorageStatus
 from kvorum.storage.mounts import Mounts
-from kvorum.tasks import TaskRunner
 
 
 @pytest.fixture
@@ -112,7 +112,7 @@ async def test_a_backup_names_the_cause_when_qemu_gives_up_the_point_in_time(
         return await pack(*arguments)
 
     pack = client.pack
-    monkeypatch.setattr("kvorum.operations.point_in_time.running._scratch_file", unwritable)
+    monkeypatch.setattr("kvorum.guests.operations.point_in_time.running._scratch_file", unwritable)
     monkeypatch.setattr(client, "pack", pack_after_a_write)
     await saved.node.manager.start(100)
     with pytest.raises(BackupError):
@@ -256,7 +256,7 @@ async def test_an_interrupted_backup_leaves_nothing_and_affects_neither_the_gues
     while not list(saved.dump.glob("*.part")):
         assert not backup.done(), saved.log.text
         await asyncio.sleep(0.01)
-    for process in children_with("kvorum.backup.worker"):
+    for process in children_with("kvorum.backup.worker_main"):
         with contextlib.suppress(psutil.NoSuchProcess):
             inject_fault(process)
     with pytest.raises(BackupError, match="job errors"):

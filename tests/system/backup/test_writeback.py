@@ -14,9 +14,9 @@ from skips import needs_qemu
 
 from kvorum.backup.worker import archives, writeback
 from kvorum.backup.worker.jobs import Disk, Extract, RawDisk
-from kvorum.blocks import storage_daemon
-from kvorum.blocks.nbd import NbdError
 from kvorum.storage import Source
+from kvorum.storage.blocks import storage_daemon
+from kvorum.storage.blocks.nbd import NbdError
 
 MIB = 1 << 20
 DATA = b"\1" * (8 * MIB)

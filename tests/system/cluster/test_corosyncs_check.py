@@ -5,9 +5,9 @@ from __future__ import annotations
 import shutil
 
 import pytest
-from unit.corosync.test_own_check import GOOD
+from unit.store.corosync.test_own_check import GOOD
 
-from kvorum.corosync.own_check import check_with_corosync
+from kvorum.store.corosync.own_check import check_with_corosync
 
 installed = pytest.mark.skipif(shutil.which("corosync") is None, reason="corosync is not installed")
 

@@ -149,7 +149,7 @@ def test_a_stop_leaves_no_orphan(call: str, moment: str) -> None:
     """An orphan may still have its mounts when the caller goes on to release them."""
     code = f"""import os, signal
 from kvorum.core import sandbox_launcher as launcher
-from kvorum.container.inside import jail_main
+from kvorum.guests.container.inside import jail_main
 waitpid = os.waitpid
 stop = lambda now: now == {moment!r} and os.kill(os.getpid(), signal.SIGTERM)
 os.waitpid = lambda *arguments: (stop("before the wait"), waitpid(*arguments), os.write(1, b"waited"))[1]

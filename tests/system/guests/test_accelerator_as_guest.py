@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.vm.machine import accelerator
+from kvorum.guests.vm.machine import accelerator
 
 
 @pytest.mark.skipif(os.getuid() != 0, reason="needs root, to become somebody else")

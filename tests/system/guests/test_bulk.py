@@ -10,11 +10,11 @@ import pytest
 from built import add_participant
 from skips import needs_qemu
 
+from kvorum.api.declaration import Caller, Identity, NoAudit, Router, Work
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.config.values import Startup
-from kvorum.guests.gate import Operation, Participant
-from kvorum.interface import Caller, Identity, NoAudit, Router, Work
-from kvorum.lifecycle.start_order import Group, backwards, groups, why_shortened
+from kvorum.guests.lifecycle.start_order import Group, backwards, groups, why_shortened
+from kvorum.guests.model.config.values import Startup
+from kvorum.guests.model.gate import Operation, Participant
 
 pytestmark = needs_qemu
 SMALL = "memory: 32\nvga: none\n"

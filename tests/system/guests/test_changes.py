@@ -18,15 +18,15 @@ from guests_world import MemoryStore, Node
 from skips import needs_qemu
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity
 from kvorum.core.errors import Conflict, OutcomeUnknown, ParameterError
 from kvorum.core.guest_errors import GuestError, QmpError
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Context, Identity
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.operations.vm.methods.disks import ImportParameters, import_disk
-from kvorum.qemu.qmp import Monitor
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.operations.vm.methods.disks import ImportParameters, import_disk
+from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.vm.machine import plug
 from kvorum.storage import Storages
-from kvorum.vm.machine import plug
 
 pytestmark = needs_qemu
 BASE = (
@@ -36,7 +36,7 @@ BASE = (
 
 @pytest.fixture
 async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Node]:
-    monkeypatch.setattr("kvorum.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)
+    monkeypatch.setattr("kvorum.guests.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)
     node = Node("n1", tmp_path, MemoryStore("n1"), await guests_world.qemu_facts())
     await node.store.write("nodes/n1/qemu-server/100.conf", BASE)
     yield node
@@ -172,7 +172,7 @@ async def test_a_failed_disk_hotplug_removes_its_controller_and_io_thread(
     async def release(monitor: Monitor, device: str) -> None:
         released.append(device)
 
-    monkeypatch.setattr("kvorum.vm.machine.devices.plugging.unplug", release)
+    monkeypatch.setattr("kvorum.guests.vm.machine.devices.plugging.unplug", release)
     await node.manager.start(100)
     refuse_command("device_add", "'scsi0'")
     with pytest.raises(ParameterError) as refused:
@@ -251,7 +251,9 @@ async def _ports(node: Node) -> list[str]:
 async def test_a_usb_device_is_removed_or_replaced_and_the_last_takes_its_controller_along(
     node: Node, stand_in: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.vm.machine.plug.UNPLUG_DEADLINE_S", 60)  # while QEMU does release devices
+    monkeypatch.setattr(
+        "kvorum.guests.vm.machine.plug.UNPLUG_DEADLINE_S", 60
+    )  # while QEMU does release devices
     await node.store.write("nodes/n1/qemu-server/100.conf", f"{BASE}usb0: host=1-2\nusb1: host=1-3\n")
     await node.manager.start(100)
     await change(node, {"usb1": "host=1-4"})
@@ -259,7 +261,7 @@ async def test_a_usb_device_is_removed_or_replaced_and_the_last_takes_its_contro
     await change(node, {}, "usb1")
     assert not config(node).pending and await _fd_sets(node) == {900}
     assert "usb1" not in await devices(node)
-    monkeypatch.setattr("kvorum.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)  # this guest never does
+    monkeypatch.setattr("kvorum.guests.vm.machine.plug.UNPLUG_DEADLINE_S", 0.3)  # this guest never does
     with pytest.raises(ParameterError, match="xhci: the guest did not release the device"):
         await change(node, {}, "usb0")
     assert {"xhci", "usb0"} <= await devices(node) and config(node).pending.delete.keys() == {"usb0"}
@@ -269,7 +271,7 @@ async def test_a_usb_device_that_qemu_does_not_take_is_pending_and_leaves_nothin
     node: Node, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """The test passes a plain file as the USB device, so that QEMU itself rejects it."""
-    monkeypatch.setattr("kvorum.vm.machine.devices.plugging.unplug", _at_once)
+    monkeypatch.setattr("kvorum.guests.vm.machine.devices.plugging.unplug", _at_once)
     await node.manager.start(100)
     Hardware(tmp_path / "host").add_usb("1-2", "0951:1666")
     before = len(list(Path("/proc/self/fd").iterdir()))

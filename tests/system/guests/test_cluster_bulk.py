@@ -11,7 +11,7 @@ from guests_daemons import ROOT, ROUTER, SMALL, USER, Daemons, two_daemons
 from skips import needs_qemu
 
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.gate import Operation
+from kvorum.guests.model.gate import Operation
 
 pytestmark = needs_qemu
 

@@ -18,9 +18,9 @@ from websocket_ends import Ends
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
-from kvorum.lifecycle.vm.console import SerialPorts, display, preview, rfb
+from kvorum.guests.lifecycle.vm.console import SerialPorts, display, preview, rfb
+from kvorum.guests.vm.machine import commandline
 from kvorum.store import Rename
-from kvorum.vm.machine import commandline
 
 pytestmark = needs_qemu
 ECHO = bytes.fromhex("baf803 b03e ee bafd03 ec a801 74f8 baf803 ec ee ebf1")
@@ -139,7 +139,7 @@ async def test_the_console_of_a_migrated_guest_names_the_new_node(node: Node) ->
 async def test_a_guest_of_an_earlier_version_is_named(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
     real_command_line = commandline.command_line
     monkeypatch.setattr(
-        "kvorum.vm.machine.starter.command_line",
+        "kvorum.guests.vm.machine.starter.command_line",
         lambda *a, **k: [w for w in real_command_line(*a, **k) if w not in ("-vnc", commandline.VNC_OPTIONS)],
     )
     await start(node)

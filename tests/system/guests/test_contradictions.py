@@ -21,11 +21,11 @@ import pytest
 from guests_world import Node, World
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity, Work
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError, GuestLocked
-from kvorum.guests.gate import gate as gate_module
-from kvorum.interface import Context, Identity, Work
-from kvorum.operations.vm.methods import clone, configuration, disks, migrate, snapshots, status
+from kvorum.guests.model.gate import gate as gate_module
+from kvorum.guests.operations.vm.methods import clone, configuration, disks, migrate, snapshots, status
 
 pytestmark = pytest.mark.skipif(
     not (shutil.which(guests_world.QEMU) and shutil.which("qemu-img")), reason="no QEMU here"

@@ -11,12 +11,12 @@ from collections import Counter
 import pytest
 from skips import needs_qemu
 
-from kvorum.blocks import nbd, storage_daemon
-from kvorum.blocks.copier import Export, Progress, copy_ranges
-from kvorum.blocks.nbd import Extent
-from kvorum.qemu.transport.remote import connect_nbd
-from kvorum.qemu.transport.serving import serve, serve_locally
+from kvorum.guests.qemu.transport.remote import connect_nbd
+from kvorum.guests.qemu.transport.serving import serve, serve_locally
 from kvorum.storage import Source
+from kvorum.storage.blocks import nbd, storage_daemon
+from kvorum.storage.blocks.copier import Export, Progress, copy_ranges
+from kvorum.storage.blocks.nbd import Extent
 
 pytestmark = needs_qemu
 MIB, GIB = 1 << 20, 1 << 30

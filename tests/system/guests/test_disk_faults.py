@@ -14,7 +14,7 @@ from skips import needs_qemu
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.guest_errors import DiskDamaged, GuestError, StartFailed
-from kvorum.lifecycle.disk_faults import explaining
+from kvorum.guests.lifecycle.disk_faults import explaining
 from kvorum.storage import StorageError
 from kvorum.storage.errors import NotADiskImage
 from kvorum.storage.images.inspection import check_importable

@@ -19,13 +19,13 @@ from skips import needs_qemu
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.disk_move import mirror
-from kvorum.operations.disk_move.move import DiskMoveOptions, Mover
-from kvorum.operations.disk_move.options import check, moved, snapshots_with
-from kvorum.operations.vm.change import Changes
-from kvorum.qemu import block_nodes, descriptors
-from kvorum.qemu.disks import fd_set
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.disk_move import mirror
+from kvorum.guests.operations.disk_move.move import DiskMoveOptions, Mover
+from kvorum.guests.operations.disk_move.options import check, moved, snapshots_with
+from kvorum.guests.operations.vm.change import Changes
+from kvorum.guests.qemu import block_nodes, descriptors
+from kvorum.guests.qemu.disks import fd_set
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 
 MIB = 1 << 20

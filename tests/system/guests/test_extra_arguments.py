@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.guests.vm_config import VmConfig
-from kvorum.qemu.host_resources import guest_uid
-from kvorum.qemu.process import Identity, as_user
-from kvorum.vm.machine import extra_arguments
-from kvorum.vm.machine.capabilities import BINARY
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.qemu.host_resources import guest_uid
+from kvorum.guests.qemu.process import Identity, as_user
+from kvorum.guests.vm.machine import extra_arguments
+from kvorum.guests.vm.machine.capabilities import BINARY
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0 or not shutil.which(BINARY), reason="needs root and QEMU")
 USER = Identity(guest_uid(100), guest_uid(100))

@@ -12,12 +12,12 @@ import pytest
 from guests_world import QEMU
 from skips import needs_qemu
 
-from kvorum.container.volumes.server import Server
-from kvorum.qemu.host_resources import PlainHostResources
-from kvorum.qemu.qmp import Monitor
-from kvorum.qemu.runtime import RunFiles
+from kvorum.guests.container.volumes.server import Server
+from kvorum.guests.qemu.host_resources import PlainHostResources
+from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.qemu.runtime import RunFiles
+from kvorum.guests.vm.synchronous.server import ReplicaServer
 from kvorum.storage import Source
-from kvorum.vm.synchronous.server import ReplicaServer
 
 pytestmark = needs_qemu
 

@@ -13,12 +13,12 @@ from guests_world import World
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.operations.volumes.preconditions import check_drives
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.operations.volumes.preconditions import check_drives
+from kvorum.guests.vm.machine.firmware import OVMF
 from kvorum.storage.errors import UnknownContent
 from kvorum.storage.images import formats
 from kvorum.storage.images.formats import Holds
-from kvorum.vm.machine.firmware import OVMF
 
 CONF = "nodes/n1/qemu-server/100.conf"
 PARTITIONED = (bytes(510) + b"\x55\xaa").ljust(32 << 20, b"\0")

@@ -11,7 +11,7 @@ from imports_world import World
 from sample_vmware import descriptor, drive, write_disk, write_snapshot, write_vm
 
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.operations.vm.methods import configuration, disks
+from kvorum.guests.operations.vm.methods import configuration, disks
 
 
 @pytest.fixture

@@ -26,14 +26,14 @@ from sample_vmware import (
     write_vm,
 )
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.interface import Identity
-from kvorum.operations.leftovers import Leftovers
-from kvorum.operations.vm.methods import configuration, imports
+from kvorum.guests.operations.leftovers import Leftovers
+from kvorum.guests.operations.vm.methods import configuration, imports
+from kvorum.guests.vm.vmware import transfer
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.images import operations
 from kvorum.storage.methods import appliance
-from kvorum.vm.vmware import transfer
 
 SOURCE = "local:import/my web/web.vmx"
 

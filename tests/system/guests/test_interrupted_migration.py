@@ -19,16 +19,16 @@ from skips import needs_qemu
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, Unreachable
 from kvorum.core.guest_errors import GuestLocked, MigrationFailed
 from kvorum.core.recovery import Recovery
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.operations.migration import recovery
-from kvorum.operations.migration import target as target_module
-from kvorum.operations.migration.copies import Copies
-from kvorum.operations.migration.recovery import recover_source, stopped_finisher
-from kvorum.operations.migration.source import Migration
-from kvorum.operations.snapshots.quiesce import resume_if_left_paused
-from kvorum.operations.vm.found_running import FoundRunning
-from kvorum.qemu import block_nodes
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.operations.migration import recovery
+from kvorum.guests.operations.migration import target as target_module
+from kvorum.guests.operations.migration.copies import Copies
+from kvorum.guests.operations.migration.recovery import recover_source, stopped_finisher
+from kvorum.guests.operations.migration.source import Migration
+from kvorum.guests.operations.snapshots.quiesce import resume_if_left_paused
+from kvorum.guests.operations.vm.found_running import FoundRunning
+from kvorum.guests.qemu import block_nodes
 from kvorum.storage.renames import Renames
 from kvorum.store import MakeDirectory, Rename
 from kvorum.store.edits import ATTEMPTS
@@ -382,7 +382,7 @@ async def test_the_next_daemon_leaves_a_busy_guest_alone(
 ) -> None:
     await begin(world)
     await die_before_the_commit(world)
-    monkeypatch.setattr("kvorum.guests.gate.gate.BUSY_WAIT_S", 0.0)
+    monkeypatch.setattr("kvorum.guests.model.gate.gate.BUSY_WAIT_S", 0.0)
     manager = world.nodes["n1"].manager
     guest = manager.require_running(100)
     async with manager.gate.hold(Operation(Kind.UNLOCK, 100, Origin.USER)):

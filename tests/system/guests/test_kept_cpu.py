@@ -18,17 +18,17 @@ from guests_world import World
 from migrating_guest import assert_at_target, assert_still_at_source, begin, create
 from skips import needs_qemu
 
+from kvorum.api.declaration import Context, Services
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import MigrationFailed, StartFailed
-from kvorum.guests.processor import Processor
-from kvorum.interface import Context, Services
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.vm import emulation
-from kvorum.operations.migration import fit
-from kvorum.operations.snapshots.state_volume import start_incoming_qemu
-from kvorum.operations.vm.methods.migrate import PreconditionParameters, preconditions
-from kvorum.placement import offers
-from kvorum.qemu.guest import RunningGuest
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.vm import emulation
+from kvorum.guests.model.processor import Processor
+from kvorum.guests.operations.migration import fit
+from kvorum.guests.operations.snapshots.state_volume import start_incoming_qemu
+from kvorum.guests.operations.vm.methods.migrate import PreconditionParameters, preconditions
+from kvorum.guests.placement import offers
+from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.storage import Storages
 
 pytestmark = needs_qemu

@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 
 import pytest
-from unit.guests.test_kvm_host import (
+from unit.guests.qemu.test_kvm_host import (
     Host,
     host,  # noqa: F401
     obstacle_text,
 )
 
-from kvorum.qemu import kvm_host
+from kvorum.guests.qemu import kvm_host
 
 # ruff: noqa: F811
 

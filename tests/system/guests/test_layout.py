@@ -20,14 +20,14 @@ from skips import needs_qemu
 
 from kvorum.core.guest_errors import GuestConfigError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.vm_config import VmConfig
-from kvorum.guests.vm_config.layout import KEY, moved_in
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.operations.clone.plan import CloneOptions, clone_of
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.vm.machine import layout
-from kvorum.vm.machine.devices import Extras, devices_of
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.model.vm_config.layout import KEY, moved_in
+from kvorum.guests.operations.clone.plan import CloneOptions, clone_of
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.vm.machine import layout
+from kvorum.guests.vm.machine.devices import Extras, devices_of
 
 PVE, PATH = f"{KEY}: pve\n", "nodes/n1/qemu-server/100.conf"
 DISK, CD = "local:100/vm-100-disk-0.raw", "none,media=cdrom"

@@ -18,11 +18,11 @@ from skips import needs_qemu
 
 from kvorum.core.errors import NoQuorum
 from kvorum.core.guest_errors import GuestError, GuestLocked, StartFailed
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.status.statistics import read_records
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.qemu.arguments import Link
-from kvorum.qemu.process import left_over
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.status.statistics import read_records
+from kvorum.guests.qemu.arguments import Link
+from kvorum.guests.qemu.process import left_over
 from kvorum.storage import StorageError
 from kvorum.store import ClusterLog
 
@@ -295,8 +295,8 @@ async def test_a_hookscript_runs_for_a_rollback_with_memory(
         node.manager.adopt(guest)
         return guest
 
-    monkeypatch.setattr("kvorum.operations.snapshots.snapshots.start_incoming_qemu", without_memory)
-    monkeypatch.setattr("kvorum.operations.snapshots.memory.load", AsyncMock())
+    monkeypatch.setattr("kvorum.guests.operations.snapshots.snapshots.start_incoming_qemu", without_memory)
+    monkeypatch.setattr("kvorum.guests.operations.snapshots.memory.load", AsyncMock())
     phases = await hookscript(node)
     state = await node.storages.get("local").allocate(100, 1 << 20, "raw", "vm-100-state-one.raw")
     text = SMALL + "hookscript: local:snippets/hook.sh\n"

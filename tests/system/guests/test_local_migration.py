@@ -22,12 +22,12 @@ from skips import needs_qemu
 
 from kvorum.core.guest_errors import AgentAbsent, GuestError, MigrationFailed
 from kvorum.core.ids import VolumeId
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.clone.plan import CloneOptions
-from kvorum.operations.migration import network
-from kvorum.operations.snapshots import quiesce
-from kvorum.qemu import block_nodes
-from kvorum.qemu.qmp import Monitor
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.clone.plan import CloneOptions
+from kvorum.guests.operations.migration import network
+from kvorum.guests.operations.snapshots import quiesce
+from kvorum.guests.qemu import block_nodes
+from kvorum.guests.qemu.qmp import Monitor
 
 pytestmark = needs_qemu
 

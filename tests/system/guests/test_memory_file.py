@@ -6,7 +6,7 @@ import node_qemu
 from guests_world import qemu_facts
 from three_nodes import running_cluster
 
-from kvorum.operations.snapshots import memory_file
+from kvorum.guests.operations.snapshots import memory_file
 
 
 async def test_the_memory_passes_through_a_temporary_file(tmp_path_factory, monkeypatch) -> None:

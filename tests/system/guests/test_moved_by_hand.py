@@ -22,8 +22,8 @@ from skips import needs_qemu
 
 from kvorum.core.guest_errors import MigrationFailed
 from kvorum.core.ids import VolumeId
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.operations.migration.recovery import recover_source
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.operations.migration.recovery import recover_source
 from kvorum.storage import StorageError
 from kvorum.store import MakeDirectory, Rename
 

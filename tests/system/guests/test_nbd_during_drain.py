@@ -13,13 +13,13 @@ import node_qemu
 import psutil
 import pytest
 
-from kvorum.blocks import storage_daemon
-from kvorum.blocks.nbd import NbdClient, NbdError
-from kvorum.blocks.nbd_handshake import CLIENT_FLAGS, GREETING_BYTES, go_option
-from kvorum.container.volumes.server import Server
 from kvorum.core.guest_errors import QmpRefused
-from kvorum.qemu import nbd_server, seeding
-from kvorum.qemu.runtime import RunFiles
+from kvorum.guests.container.volumes.server import Server
+from kvorum.guests.qemu import nbd_server, seeding
+from kvorum.guests.qemu.runtime import RunFiles
+from kvorum.storage.blocks import storage_daemon
+from kvorum.storage.blocks.nbd import NbdClient, NbdError
+from kvorum.storage.blocks.nbd_handshake import CLIENT_FLAGS, GREETING_BYTES, go_option
 
 DEADLINE_S = 30
 DRAIN_S = 1
@@ -179,4 +179,4 @@ def test_only_the_owner_of_the_entrances_starts_a_server_in_a_guests_qemu() -> N
     source = Path(nbd_server.__file__).parents[1]
     files = (file for file in source.rglob("*.py") if '"nbd-server-start"' in file.read_text())
     found = {str(file.relative_to(source)) for file in files}
-    assert found == {"qemu/nbd_server.py", "operations/migration/preparation.py"}
+    assert found == {"guests/qemu/nbd_server.py", "guests/operations/migration/preparation.py"}

@@ -10,8 +10,8 @@ import pytest
 from guests_daemons import ROOT, USER, Daemons, two_daemons
 from skips import needs_qemu
 
-from kvorum.guests.gate import gate as gate_module
-from kvorum.interface import Identity
+from kvorum.api.declaration import Identity
+from kvorum.guests.model.gate import gate as gate_module
 
 pytestmark = needs_qemu
 VM = "/nodes/n2/qemu/101/status"

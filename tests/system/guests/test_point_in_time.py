@@ -24,13 +24,13 @@ from guests_world import Lines, Node, World
 from skips import needs_qemu
 from typical_hardware import disk_options
 
-from kvorum.blocks import nbd
 from kvorum.core.guest_errors import GuestError, GuestLocked
-from kvorum.guests.gate import Kind, Operation, Origin, gate
-from kvorum.operations.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, running
-from kvorum.qemu import block_nodes
+from kvorum.guests.model.gate import Kind, Operation, Origin, gate
+from kvorum.guests.operations.point_in_time import NbdError, PointDisk, PointInTime, PointsInTime, running
+from kvorum.guests.qemu import block_nodes
+from kvorum.guests.vm.machine import firmware
+from kvorum.storage.blocks import nbd
 from kvorum.storage.model import StorageStatus
-from kvorum.vm.machine import firmware
 
 MIB = 1 << 20
 KEYS = ("scsi0", "virtio1")

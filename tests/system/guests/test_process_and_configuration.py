@@ -25,19 +25,19 @@ from guests_world import Node, World
 from skips import needs_qemu
 from stand_ins import Everything, Lines
 
+from kvorum.api.declaration import Context, Identity
 from kvorum.core.errors import KvorumError
-from kvorum.guests.status import statistics
-from kvorum.interface import Context, Identity
-from kvorum.lifecycle import stray_qemus
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.operations.migration.recovery import recover_source
-from kvorum.operations.vm.methods import configuration, migrate, status
-from kvorum.qemu import guest as machine
-from kvorum.qemu import heartbeat
-from kvorum.qemu import process as process_room
-from kvorum.qemu.process import Process
+from kvorum.guests.lifecycle import stray_qemus
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.model.status import statistics
+from kvorum.guests.operations.migration.recovery import recover_source
+from kvorum.guests.operations.vm.methods import configuration, migrate, status
+from kvorum.guests.qemu import guest as machine
+from kvorum.guests.qemu import heartbeat
+from kvorum.guests.qemu import process as process_room
+from kvorum.guests.qemu.process import Process
+from kvorum.guests.vm.machine import starter
 from kvorum.store import Delete, MakeDirectory, Membership, Rename
-from kvorum.vm.machine import starter
 
 pytestmark = needs_qemu
 TEXT = "name: t\nmemory: 32\nvga: none\nserial0: socket\n"

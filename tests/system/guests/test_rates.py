@@ -10,13 +10,13 @@ from typing import Any
 import guests_world
 import pytest
 
-from kvorum.interface import Caller, Identity, NoAudit, Router, Work
-from kvorum.operations.clone.clone import Clones
-from kvorum.operations.disk_move.move import Mover
-from kvorum.operations.migration import source
-from kvorum.operations.volumes.creation import with_generated_values
+from kvorum.api.declaration import Caller, Identity, NoAudit, Router, Work
+from kvorum.guests.operations.clone.clone import Clones
+from kvorum.guests.operations.disk_move.move import Mover
+from kvorum.guests.operations.migration import source
+from kvorum.guests.operations.volumes.creation import with_generated_values
+from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.storage.images import operations
-from kvorum.vm.machine.commandline import NodeFacts
 
 ROUTER = Router.generated()
 ROOT, USER = Identity("root@pam"), Identity("kim@pve")

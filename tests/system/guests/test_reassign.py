@@ -12,11 +12,11 @@ from skips import needs_qemu
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.disk_move.reassign import Reassigner, Reassignment, check
-from kvorum.operations.disk_move.rescan import Rescan, rescanned
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.disk_move.reassign import Reassigner, Reassignment, check
+from kvorum.guests.operations.disk_move.rescan import Rescan, rescanned
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.operations.volumes.unfinished import Unfinished
 from kvorum.storage import StorageError, Volume
 from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.kinds.directory.storage import DirectoryStorage

@@ -10,7 +10,7 @@ from built import daemon_in
 from command_lines import FACTS
 from memory_store import MemoryStore
 
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 
 
 def install(binary: Path, major: int | None) -> None:

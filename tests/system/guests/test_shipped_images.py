@@ -5,7 +5,7 @@ from __future__ import annotations
 import subprocess
 from pathlib import Path
 
-from kvorum.operations.vm.images import catalogue
+from kvorum.guests.operations.vm.images import catalogue
 
 
 def test_the_shipped_entries_are_valid_and_ubuntus_key_is_the_published_one(tmp_path: Path) -> None:

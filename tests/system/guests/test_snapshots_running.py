@@ -20,13 +20,13 @@ from permits import ANYTHING
 from kvorum.core.errors import Conflict
 from kvorum.core.guest_errors import AgentAbsent, GuestError, QmpError, QmpLost
 from kvorum.core.ids import VolumeId
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config.references import own_volumes
-from kvorum.guests.gate import Operation
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.snapshots import memory, quiesce
-from kvorum.operations.snapshots.quiesce import resume_if_left_paused
-from kvorum.qemu.runtime import RunRecord
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config.references import own_volumes
+from kvorum.guests.model.gate import Operation
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.snapshots import memory, quiesce
+from kvorum.guests.operations.snapshots.quiesce import resume_if_left_paused
+from kvorum.guests.qemu.runtime import RunRecord
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.directory import copied_snapshots
 from kvorum.storage.kinds.directory import storage as directory

@@ -15,14 +15,14 @@ from guests_world import MemoryStore, Node, spice_facts
 from spice_client import AUTH_SELECTION, DISPLAY, MAIN, USUAL, Client
 from stand_ins import Lines
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestConfigError, GuestError
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Identity
-from kvorum.lifecycle.vm.console import spice_link
-from kvorum.lifecycle.vm.console.rfb import BadClient
-from kvorum.lifecycle.vm.console.spice import MAX_SESSIONS, SpiceSession, SpiceSessions, relay_channel
-from kvorum.vm.machine.commandline import Wiring, command_line, socket_names
+from kvorum.guests.lifecycle.vm.console import spice_link
+from kvorum.guests.lifecycle.vm.console.rfb import BadClient
+from kvorum.guests.lifecycle.vm.console.spice import MAX_SESSIONS, SpiceSession, SpiceSessions, relay_channel
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.vm.machine.commandline import Wiring, command_line, socket_names
 
 ANNA = Identity(user="anna@pve", address="")
 SPICE_CONFIG = "memory: 32\nvga: qxl\naudio0: device=AC97,driver=spice\nusb0: spice\n"
@@ -179,7 +179,7 @@ async def test_a_stopped_task_ends_the_channels(node: Node) -> None:
 async def test_a_ticket_opens_only_a_few_channels_at_once(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.lifecycle.vm.console.spice.MAX_UNAUTHENTICATED", 1)
+    monkeypatch.setattr("kvorum.guests.lifecycle.vm.console.spice.MAX_UNAUTHENTICATED", 1)
     await start(node)
     session, silent, second = SpiceSession(100, ANNA), Client(), Client()
     first = start_relay(node, silent, session)
@@ -196,7 +196,7 @@ async def test_a_second_client_takes_the_display_from_the_first(
     node: Node, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """QEMU has one SPICE client at a time."""
-    monkeypatch.setattr("kvorum.lifecycle.vm.console.ending.END_DEADLINE_S", 0.1)
+    monkeypatch.setattr("kvorum.guests.lifecycle.vm.console.ending.END_DEADLINE_S", 0.1)
     await start(node)
     first_session, second_session = SpiceSession(100, ANNA), SpiceSession(100, ANNA)
     first, second = Client(), Client()
@@ -212,7 +212,7 @@ async def test_a_second_client_takes_the_display_from_the_first(
 
 
 async def test_a_session_without_a_client_ends(node: Node, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("kvorum.lifecycle.vm.console.spice.CONNECT_TIMEOUT_S", 0.01)
+    monkeypatch.setattr("kvorum.guests.lifecycle.vm.console.spice.CONNECT_TIMEOUT_S", 0.01)
     await start(node)
     sessions = SpiceSessions()
     session = sessions.begin(100, ANNA)

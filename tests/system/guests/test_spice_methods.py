@@ -15,14 +15,14 @@ from guests_world import MemoryStore, Node, spice_facts
 from spice_client import Client
 from stand_ins import Lines
 
-from kvorum.access import AccessAuthority, Authentication, Keys, SpiceTicket
+from kvorum.api.access import AccessAuthority, Authentication, Keys, SpiceTicket
+from kvorum.api.declaration import Context, Identity, WebSocket
+from kvorum.api.tasks import TaskRunner
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
-from kvorum.interface import Context, Identity, WebSocket
-from kvorum.lifecycle.vm.console import spice_link
-from kvorum.operations.vm.methods import spice
-from kvorum.tasks import TaskRunner
+from kvorum.guests.lifecycle.vm.console import spice_link
+from kvorum.guests.operations.vm.methods import spice
 
 ANNA = Identity("anna@pve")
 NOBODY = Identity("nobody@none")

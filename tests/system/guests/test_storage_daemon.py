@@ -12,16 +12,16 @@ import pytest
 from child_processes import children_with
 from skips import needs_qemu
 
-from kvorum.blocks import storage_daemon
-from kvorum.blocks.nbd import NbdClient
 from kvorum.core.sandbox_launcher import SERVERS, may_confine
 from kvorum.storage import Source
+from kvorum.storage.blocks import storage_daemon
+from kvorum.storage.blocks.nbd import NbdClient
 
 SCRIPT = """
 import asyncio, os, signal, sys
 from pathlib import Path
-from kvorum.operations.point_in_time import NbdClient
-from kvorum.blocks import storage_daemon
+from kvorum.guests.operations.point_in_time import NbdClient
+from kvorum.storage.blocks import storage_daemon
 from kvorum.storage import Source
 
 async def main(folder: Path) -> None:

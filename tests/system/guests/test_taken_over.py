@@ -19,8 +19,8 @@ from skips import needs_qemu
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.operations.volumes.preconditions import check_drives
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.operations.volumes.preconditions import check_drives
 from kvorum.storage.errors import NotADiskImage
 
 pytestmark = needs_qemu

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.vm.machine import tpm_setup
+from kvorum.guests.vm.machine import tpm_setup
 
 
 @pytest.mark.skipif(not shutil.which(tpm_setup.PROGRAM), reason="no swtpm-tools here")

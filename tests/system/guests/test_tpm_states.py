@@ -15,9 +15,9 @@ from three_nodes import ThreeNodes
 from tpm_secret import SECRET, secret_at, state_with_secret
 
 from kvorum.core.errors import KvorumError
-from kvorum.operations.clone.plan import CloneOptions
-from kvorum.operations.disk_move.move import DiskMoveOptions, Mover
-from kvorum.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.operations.clone.plan import CloneOptions
+from kvorum.guests.operations.disk_move.move import DiskMoveOptions, Mover
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
 
 pytestmark = pytest.mark.skipif(not shutil.which("swtpm"), reason="no swtpm here")
 

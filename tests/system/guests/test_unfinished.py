@@ -22,10 +22,10 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.recovery import Recovery
-from kvorum.guests.claims import guests_naming
-from kvorum.guests.vm_config import VmConfig
-from kvorum.operations.vm.methods import configuration, disks
-from kvorum.operations.volumes.unfinished import Note, VolumeOperation
+from kvorum.guests.model.claims import guests_naming
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.vm.methods import configuration, disks
+from kvorum.guests.operations.volumes.unfinished import Note, VolumeOperation
 from kvorum.storage import StorageError
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Membership

@@ -17,17 +17,17 @@ from three_nodes import until
 
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.gate import gate as gate_module
-from kvorum.guests.vm_config import VmConfig
-from kvorum.guests.vm_config.hardware import Usb
-from kvorum.lifecycle.vm import device_problems, usb_watch
-from kvorum.lifecycle.vm.attach import attach_all
-from kvorum.operations.vm.change import Changes, ConfigChange
-from kvorum.qemu.qmp import Monitor
-from kvorum.vm.machine import usb
-from kvorum.vm.machine.commandline import Wiring, command_line, socket_names
-from kvorum.vm.machine.devices.usb import Port, look_at
+from kvorum.guests.lifecycle.vm import device_problems, usb_watch
+from kvorum.guests.lifecycle.vm.attach import attach_all
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.gate import gate as gate_module
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.model.vm_config.hardware import Usb
+from kvorum.guests.operations.vm.change import Changes, ConfigChange
+from kvorum.guests.qemu.qmp import Monitor
+from kvorum.guests.vm.machine import usb
+from kvorum.guests.vm.machine.commandline import Wiring, command_line, socket_names
+from kvorum.guests.vm.machine.devices.usb import Port, look_at
 
 STICK, KEY = "1a86:55d4", "1050:0407"
 

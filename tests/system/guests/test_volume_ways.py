@@ -13,9 +13,9 @@ import pytest
 from sample_archives import write_archive
 from tenants import MINE, THEIRS, Rights, Tenants
 
+from kvorum.api.declaration import Context, Identity
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Context, Identity
-from kvorum.operations.restoring import RestoreOptions, Restoring
+from kvorum.guests.operations.restoring import RestoreOptions, Restoring
 from kvorum.store import Delete
 
 _VM = "/nodes/{node}/qemu/{vmid}"

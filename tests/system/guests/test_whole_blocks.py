@@ -13,14 +13,14 @@ from guests_world import Lines, World
 from skips import needs_qemu
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import Disk
-from kvorum.operations.clone.plan import CloneOptions
-from kvorum.operations.disk_move.move import DiskMoveOptions, Mover
-from kvorum.operations.vm.change import Changes
-from kvorum.qemu import block_nodes
-from kvorum.qemu.disks import Drive, blockdev
+from kvorum.guests.model.config import Disk
+from kvorum.guests.operations.clone.plan import CloneOptions
+from kvorum.guests.operations.disk_move.move import DiskMoveOptions, Mover
+from kvorum.guests.operations.vm.change import Changes
+from kvorum.guests.qemu import block_nodes
+from kvorum.guests.qemu.disks import Drive, blockdev
+from kvorum.guests.vm.machine.firmware import VARIABLES_BYTES
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
-from kvorum.vm.machine.firmware import VARIABLES_BYTES
 
 pytestmark = needs_qemu
 MIB = 1 << 20

@@ -15,9 +15,9 @@ import pytest
 
 from kvorum.core.cgroup import Cgroup, hierarchy
 from kvorum.core.paths import Paths
+from kvorum.core.systemd.descriptors import DescriptorStore
 from kvorum.ha.daemons.freezer import Freezer, Onset, Pausable
 from kvorum.ha.daemons.muting import TABLE, Muting
-from kvorum.systemd.descriptors import DescriptorStore
 
 _CLONE_NEWNET = 0x40000000
 

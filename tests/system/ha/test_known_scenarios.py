@@ -9,8 +9,8 @@ from typing import Any
 
 import pytest
 
-from kvorum.ha.simulate import scenario
-from kvorum.ha.simulate.cluster import Cluster
+from kvorum.devtools.ha_simulator import scenario
+from kvorum.devtools.ha_simulator.cluster import Cluster
 
 ROOT = Path(__file__).parents[3]
 SHARED = ROOT.parent / "shared" / "ha-scenarios.json"

@@ -15,13 +15,13 @@ from generators.declarations import all_methods
 from known_api import Facts, allowed_values, is_text_for_clients, known_methods, needs_schema
 from memory_store import MemoryStore
 
-from kvorum.access import AccessAuthority
+from kvorum.api.access import AccessAuthority
+from kvorum.api.declaration import Caller, Identity, Method, NoAudit, NoTasks, Route, Router, success, to_json
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.errors import KvorumError
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
-from kvorum.guests.vm_config import options
-from kvorum.interface import Caller, Identity, Method, NoAudit, NoTasks, Route, Router, success, to_json
+from kvorum.guests.model.vm_config import options
 from kvorum.node.facts import Sampler
 from kvorum.store import MakeDirectory
 

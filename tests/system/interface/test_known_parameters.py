@@ -10,13 +10,13 @@ import pytest
 from generators.declarations import all_methods
 from known_api import allowed_values, known_methods, needs_schema, schema_cases
 
+from kvorum.api.declaration import Method
+from kvorum.api.declaration.decode import Decoder
 from kvorum.core.errors import ParameterError
-from kvorum.guests.config.drives import is_disk_key
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.vm_config import options
-from kvorum.interface import Method
-from kvorum.interface.decode import Decoder
-from kvorum.operations.vm.methods.disks import ResizeParameters
+from kvorum.guests.model.config.drives import is_disk_key
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.vm_config import options
+from kvorum.guests.operations.vm.methods.disks import ResizeParameters
 
 PATH = {"node": "n1", "vmid": "100", "storage": "local"}
 HERE = [method for method in all_methods() if (method.verb, method.path) in known_methods()]

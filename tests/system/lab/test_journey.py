@@ -20,8 +20,8 @@ from lab_firewall import DROP_EVERYTHING, page_answers, until_status
 from upgrade_world import LAST_RELEASE, checkout, install, released_roots, running_version
 
 import kvorum
-from kvorum.lab import Lab, templates
-from kvorum.lab.plan import Plan
+from kvorum.devtools.lab import Lab, templates
+from kvorum.devtools.lab.plan import Plan
 
 pytestmark = pytest.mark.timeout(1800)
 PLAN = Plan(2, plain=1)

@@ -14,8 +14,8 @@ from pathlib import Path
 import builder_traces
 import pytest
 
-from kvorum.lab import kernel, plan
-from kvorum.lab.rootfs import cached_root, dependencies, in_root
+from kvorum.devtools.lab import kernel, plan
+from kvorum.devtools.lab.rootfs import cached_root, dependencies, in_root
 
 REPOSITORY = Path(__file__).parents[3]
 pytestmark = [

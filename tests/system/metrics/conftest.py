@@ -1,3 +1,3 @@
 """Provides the fixtures of the quick tests of metrics."""
 
-from unit.metrics.conftest import *  # noqa: F403
+from unit.monitoring.metrics.conftest import *  # noqa: F403

@@ -8,7 +8,7 @@ import subprocess
 from pathlib import Path
 
 from metrics_world import ODD_NAMES, World, samples
-from unit.metrics.test_prometheus import RULES
+from unit.monitoring.metrics.test_prometheus import RULES
 
 from kvorum.store import Rename
 

@@ -13,8 +13,8 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.status.statistics import KEY as GUESTS
-from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.model.status.statistics import KEY as GUESTS
+from kvorum.guests.model.status.statistics import GuestRecord
 from kvorum.node.facts import Sampler
 from kvorum.node.history import GUEST, NODE, STORAGE, Databases, Recorder, Schema
 from kvorum.node.history.recorder import pause_s

@@ -11,9 +11,9 @@ import rrdtool
 from memory_store import MemoryStore
 from three_nodes import DEADLINE_S, ThreeNodes, until
 
+from kvorum.api.declaration import Peers
 from kvorum.core import clock, reconciler
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Peers
 from kvorum.node.facts import Sampler
 from kvorum.node.history import GUEST, Databases, Recorder
 from kvorum.node.history.handover import RETRY_S, Handover

@@ -5,7 +5,7 @@ import sys
 
 SCRIPT = """
 import asyncio, subprocess
-from kvorum.network import kernel
+from kvorum.host_network import kernel
 
 async def main():
     event = asyncio.ensure_future(anext(kernel.changes()))

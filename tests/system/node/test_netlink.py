@@ -8,10 +8,10 @@ import pytest
 
 from kvorum.core.own_interfaces import is_own_address
 from kvorum.core.sandbox_launcher import call
-from kvorum.firewall import connections, netfilter
-from kvorum.network import kernel, rtnetlink
-from kvorum.network.links import wiring
-from kvorum.network.links.vlan import Cable
+from kvorum.host_network import kernel, rtnetlink
+from kvorum.host_network.links import wiring
+from kvorum.host_network.links.vlan import Cable
+from kvorum.network.firewall import connections, netfilter
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can make a network namespace")
 NEW_NETWORK, MAC = 0x40000000, "bc:24:11:00:00:01"

@@ -20,16 +20,16 @@ from driven_clock import hurry
 from dummy_packages import RUNNING_KERNEL, Package, PrivateSystem, kernel, source_line
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import Identity, plain
+from kvorum.api.tasks import TaskRunner
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import updates as output
 from kvorum.core.errors import Conflict, KvorumError, PermissionDenied
-from kvorum.interface import Identity, plain
 from kvorum.node.services import ServiceControl
 from kvorum.node.updates import installer, problems
 from kvorum.node.updates.service import Updates
 from kvorum.notifications.model import Event
 from kvorum.notifications.notifier import Notifier
-from kvorum.tasks import TaskRunner
 
 pytestmark = pytest.mark.timeout(300)
 LISTS, UPDATES = "/nodes/n1/apt/update", "/kvorum/nodes/n1/updates"

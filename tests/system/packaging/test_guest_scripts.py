@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.lab.guest import initramfs
+from kvorum.devtools.lab.guest import initramfs
 
 
 @pytest.mark.skipif(shutil.which("busybox") is None, reason="busybox is not installed")

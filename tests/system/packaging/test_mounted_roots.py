@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.lab import rootfs
+from kvorum.devtools.lab import rootfs
 
 
 @pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount")

@@ -14,8 +14,8 @@ import pytest
 
 from kvorum import __version__
 from kvorum.core.features import OLDEST_PEER, Advertised, render_version_file, version_file_path
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 from kvorum.store.disk import database
 
 PREINST = (Path(__file__).parents[3] / "packaging/debian/preinst").read_text()

@@ -11,7 +11,7 @@ import pytest
 from page_steps import Interception, go_to, task_notice
 from playwright.sync_api import Locator, Page, expect
 
-from kvorum.cluster.join.admission import HostFacts, guests_cause, join_refusals
+from kvorum.cluster.admission import HostFacts, guests_cause, join_refusals
 from kvorum.core.error_codes import ErrorCode
 
 FINGERPRINT = ":".join(["A1"] * 32)

@@ -22,7 +22,7 @@ from served_cluster import ServedCluster
 from skips import require_qemu
 from three_nodes import DEADLINE_S
 
-from kvorum.metrics.exporter import Exporter
+from kvorum.monitoring.metrics.exporter import Exporter
 
 pytestmark = pytest.mark.timeout(400)
 Api = Callable[..., Any]

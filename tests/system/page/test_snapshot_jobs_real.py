@@ -9,7 +9,7 @@ from playwright.sync_api import Page, expect
 from served_cluster import ServedCluster
 from system.page.test_protection_real import LONG_MS, cluster, pytestmark, root  # noqa: F401
 
-from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.model import snapshot_tree as tree
 
 # ruff: noqa: F811
 

@@ -13,7 +13,7 @@ from skips import require_qemu
 
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import KvorumError
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.notifications import Event
 from kvorum.notifications.wording import notification
 from kvorum.replication.jobs import boot_tests

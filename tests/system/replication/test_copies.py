@@ -13,13 +13,13 @@ from guests_world import Node, World
 from replication_world import KEYS, MIB, DirectPeers, Replication
 from skips import require_qemu
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core.errors import Conflict
 from kvorum.core.guest_errors import GuestError, GuestLocked, MigrationFailed
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.interface import TaskLog
-from kvorum.operations.migration.copies import Copy
-from kvorum.operations.migration.options import MigrationOptions
-from kvorum.operations.migration.source import Migration, Services
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.operations.migration.copies import Copy
+from kvorum.guests.operations.migration.options import MigrationOptions
+from kvorum.guests.operations.migration.source import Migration, Services
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.migration import ReplicaCopies

@@ -15,12 +15,12 @@ from replication_world import MIB, Replication
 from skips import require_qemu
 from three_nodes import until
 
-from kvorum.blocks import copier
-from kvorum.blocks.block_set import BlockSet
 from kvorum.core.errors import KvorumError
-from kvorum.operations.rate import RateLimiter
+from kvorum.guests.operations.rate import RateLimiter
 from kvorum.replication.transfer import comparison, ranges
 from kvorum.replication.transfer.comparison import Comparison
+from kvorum.storage.blocks import copier
+from kvorum.storage.blocks.block_set import BlockSet
 
 
 @pytest.fixture

@@ -18,16 +18,16 @@ from skips import require_qemu
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.registry import config_path
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.destroy import Removal
+from kvorum.guests.operations.disk_move.rescan import Rescan
+from kvorum.guests.operations.leftovers import Leftovers
+from kvorum.guests.operations.volumes.unfinished import Departure
+from kvorum.guests.placement import offers
 from kvorum.ha.daemons.replicas import ReplicaFacts
 from kvorum.ha.manager.round import Lock, Takeover
-from kvorum.operations.destroy import Removal
-from kvorum.operations.disk_move.rescan import Rescan
-from kvorum.operations.leftovers import Leftovers
-from kvorum.operations.volumes.unfinished import Departure
-from kvorum.placement import offers
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.last_state import LastStates

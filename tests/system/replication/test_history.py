@@ -8,7 +8,7 @@ from small_storage import Target
 from sync_world import World, world_fixture  # noqa: F401
 from three_nodes import ThreeNodes, until
 
-from kvorum.guests import snapshot_tree as tree
+from kvorum.guests.model import snapshot_tree as tree
 from kvorum.replication.copies.spent_points import SpentPoints
 
 

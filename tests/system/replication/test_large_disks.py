@@ -11,7 +11,7 @@ from large_disks import SnapshotWork, at_rest, large_guest, points_in_disk
 from sync_world import JOB, World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
-from kvorum.interface import Identity
+from kvorum.api.declaration import Identity
 from kvorum.replication.copies.spent_points import SpentPoints
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.storages import StorageVolumes

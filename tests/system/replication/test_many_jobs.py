@@ -7,7 +7,7 @@ from unittest.mock import Mock
 from three_nodes import ThreeNodes
 from work_done import lines_run
 
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.records.config import jobs

@@ -12,14 +12,14 @@ from guests_world import Lines
 from memory_store import MemoryStore
 from skips import needs_qemu
 
-from kvorum.access import AccessAuthority
+from kvorum.api.access import AccessAuthority
+from kvorum.api.declaration import Context, Identity, Peers
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
 from kvorum.core.stopwatches import Stopwatches
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Context, Identity, Peers
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import PointsInTime
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.point_in_time import PointsInTime
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.methods import copies, points
 from kvorum.replication.records import contents, failover, primary

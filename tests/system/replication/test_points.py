@@ -17,7 +17,7 @@ from three_nodes import until
 
 from kvorum.backup.restore_test.clones import cloned
 from kvorum.core.errors import KvorumError
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.vm_config import VmConfig
 from kvorum.replication.copies.clone import clone
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.numbering import Numbering

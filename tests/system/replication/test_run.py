@@ -25,9 +25,9 @@ from skips import require_qemu
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.operations.rate import RateLimiter
-from kvorum.operations.vm.change import Changes
-from kvorum.qemu.transport import remote
+from kvorum.guests.operations.rate import RateLimiter
+from kvorum.guests.operations.vm.change import Changes
+from kvorum.guests.qemu.transport import remote
 from kvorum.replication.transfer import target
 from kvorum.replication.transfer.comparison import Query
 from kvorum.replication.transfer.target import Request

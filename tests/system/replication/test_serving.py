@@ -9,9 +9,9 @@ import shutil
 import psutil
 import pytest
 
-from kvorum.blocks.storage_daemon import PROGRAM
 from kvorum.core.guest_errors import QmpLost
-from kvorum.qemu.transport.serving import Served, serve_for_writing
+from kvorum.guests.qemu.transport.serving import Served, serve_for_writing
+from kvorum.storage.blocks.storage_daemon import PROGRAM
 
 pytestmark = pytest.mark.skipif(not shutil.which(PROGRAM), reason=f"needs {PROGRAM}")
 

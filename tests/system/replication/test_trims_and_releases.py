@@ -14,16 +14,16 @@ from child_processes import children_with
 from replication_world import KEYS, MIB, Replication
 from system.replication.test_run import replication  # noqa: F401
 
-from kvorum.blocks import copier
-from kvorum.blocks.copier import Export
-from kvorum.blocks.nbd import NbdClient, NbdError
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.operations.point_in_time import running
-from kvorum.qemu.transport.remote import connect_nbd
+from kvorum.guests.operations.point_in_time import running
+from kvorum.guests.qemu.transport.remote import connect_nbd
 from kvorum.replication.records.replica import Point, Replica
 from kvorum.replication.transfer import ranges, source
 from kvorum.replication.transfer.target import Ready
+from kvorum.storage.blocks import copier
+from kvorum.storage.blocks.copier import Export
+from kvorum.storage.blocks.nbd import NbdClient, NbdError
 
 # ruff: noqa: F811
 

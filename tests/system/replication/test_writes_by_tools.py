@@ -10,8 +10,8 @@ from guest_copies import cloned
 from three_nodes import TaskFailed, ThreeNodes, until
 
 from kvorum.core.guest_errors import GuestError
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu.tracking.tracker import Tracker
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.qemu.tracking.tracker import Tracker
 
 
 async def write_as_tool(nodes: ThreeNodes, node: str) -> None:

@@ -16,8 +16,8 @@ import pytest
 from aiohttp import web
 from driven_clock import hurry
 
-from kvorum.access import Authentication
-from kvorum.access.tickets import user_ticket
+from kvorum.api.access import Authentication
+from kvorum.api.access.tickets import user_ticket
 from kvorum.server import api, forward, listen
 from kvorum.server.replies import REASON_BYTES, reason
 

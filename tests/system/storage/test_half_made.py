@@ -18,10 +18,10 @@ from memory_store import MemoryStore
 from skips import needs_qemu
 from stand_ins import Everything, Lines
 
+from kvorum.api.declaration import Context, Identity, Services
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.interface import Context, Identity, Services
 from kvorum.storage import StorageError, Storages, arrival
 from kvorum.storage.arrival import IncomingFile
 from kvorum.storage.half_made import IncompleteVolumes

@@ -18,7 +18,7 @@ from storage_api import World
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.paths import Paths
-from kvorum.problems.checks import storages as checks
+from kvorum.monitoring.problems.checks import storages as checks
 from kvorum.storage import StorageError, Storages, own_mounts
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="mounting needs root")

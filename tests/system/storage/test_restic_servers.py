@@ -22,7 +22,7 @@ from storage_api import World
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.outgoing_tls import fingerprint_of
-from kvorum.protection.unpruned import space_problems
+from kvorum.monitoring.verdict.unpruned import space_problems
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.restic import locks
 from kvorum.storage.kinds.restic.catalog import Record, data_tags

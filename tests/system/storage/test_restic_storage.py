@@ -20,9 +20,9 @@ from storage_api import World
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep.permit import NOTHING, NotPermitted
 from kvorum.core.paths import Paths
 from kvorum.core.programs import Ending
-from kvorum.keep.permit import NOTHING, NotPermitted
 from kvorum.storage import StorageError, Storages, old_keys
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.restic import own_password, reader, storage

@@ -14,9 +14,9 @@ import pytest
 from msgspec.structs import replace
 
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
 from kvorum.store import Member, Membership, Write
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 from kvorum.store.daemon import running_store
 from kvorum.store.fuse.corosync_conf import REFUSED, RUNNING_VERSION_KEY
 from kvorum.store.fuse.filesystem import Filesystem

@@ -17,6 +17,7 @@ from kvorum.store import StoreClient, Write
 from kvorum.store.daemon import running_store
 from kvorum.store.disk.database import Database
 from kvorum.store.disk.flush import OnDone, ThreadFlusher
+from kvorum.store.disk.kernel_flusher import KernelFlusher
 from kvorum.store.protocol import stall
 from kvorum.store.protocol.entries import Stored
 from kvorum.store.protocol.events import (
@@ -39,7 +40,6 @@ from kvorum.store.protocol.messages import Ballot
 from kvorum.store.protocol.replica import Replica
 from kvorum.store.protocol.stall import StallDetector
 from kvorum.store.replica_driver import ReplicaDriver
-from kvorum.store.tuning.kernel_flusher import KernelFlusher
 
 
 def test_a_late_record_is_distinguished_from_a_large_one() -> None:

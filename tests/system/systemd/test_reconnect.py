@@ -12,8 +12,8 @@ import pytest
 from dbus_fast import Message
 from dbus_fast.aio import MessageBus
 
+from kvorum.core.systemd import Systemd, SystemdError
 from kvorum.node.services import ServiceControl, Verb
-from kvorum.systemd import Systemd, SystemdError
 
 pytestmark = pytest.mark.skipif(not shutil.which("dbus-daemon"), reason="no dbus-daemon here")
 

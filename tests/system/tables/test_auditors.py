@@ -16,7 +16,7 @@ from three_nodes import ThreeNodes
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.stored_secrets import MASK
-from kvorum.guests import checks
+from kvorum.guests.model import checks
 
 CONTAINER = f"""entrypoint: server --token {MARK}
 env: PASSWORD={MARK}\\0PATH=/bin

@@ -25,11 +25,11 @@ from typical_guest import FLAT_OUT, GIB, PACED, Layout, TypicalGuest, qemu_img
 from typical_hardware import DISK_OPTIONS
 
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.gate.kinds import Disks
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time.points import PointDisk, PointsInTime
-from kvorum.operations.point_in_time.running import BACKUP
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.model.gate.kinds import Disks
+from kvorum.guests.operations.point_in_time.points import PointDisk, PointsInTime
+from kvorum.guests.operations.point_in_time.running import BACKUP
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.freshness_reader import FreshnessReader

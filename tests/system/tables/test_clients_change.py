@@ -13,8 +13,8 @@ from depth import SOAK
 from generators.declarations import all_methods
 from three_nodes import NAMES, ThreeNodes
 
+from kvorum.api.declaration.decode import read_json
 from kvorum.core.errors import KvorumError
-from kvorum.interface.decode import read_json
 
 pytestmark = pytest.mark.timeout(600)
 

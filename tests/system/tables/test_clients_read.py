@@ -18,9 +18,9 @@ from sample_vmware import write_vm
 from setting_samples import samples
 from three_nodes import ThreeNodes
 
-from kvorum.acme.accounts import Account
+from kvorum.api.declaration import Method, NodeOnly
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Method, NodeOnly
+from kvorum.node.acme.accounts import Account
 from kvorum.node.facts import Sampler
 from kvorum.store import Delete
 

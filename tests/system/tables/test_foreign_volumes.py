@@ -20,12 +20,12 @@ from guests_world import World
 from skips import needs_qemu
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity, Work
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import MigrationFailed
-from kvorum.guests.config import Disk
-from kvorum.guests.config.drives import is_foreign, owned
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Context, Identity, Work
+from kvorum.guests.model.config import Disk
+from kvorum.guests.model.config.drives import is_foreign, owned
+from kvorum.guests.model.vm_config import VmConfig
 from kvorum.storage.names import owner
 
 pytestmark = needs_qemu

@@ -90,7 +90,7 @@ NOT_KILLED = {
         f"POST /cluster/bulk-action/guest/{action}": "it only starts other tasks on the nodes"
         for action in ("start", "shutdown", "suspend", "migrate")
     },
-    "PUT /nodes/{node}/network": "killed in tests/unit/node/test_network_apply.py and test_node_network.py",
+    "PUT /nodes/{node}/network": "killed in test_network_apply.py and test_node_network.py",
     "POST /kvorum/nodes/{node}/network/bridge": "it applies a file as PUT /nodes/{node}/network does",
     "POST /kvorum/cluster/ha/watchdog-test": "it ends with a reset of the node",
     "POST /cluster/config": "killed in test_create_killed.py",

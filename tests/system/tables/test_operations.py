@@ -26,24 +26,24 @@ from driven_clock import elapse
 from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401
 from three_nodes import DEADLINE_S, TaskFailed, ThreeNodes, until
 
+from kvorum.api.declaration import Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.restore_test import boot, isolation
 from kvorum.backup.worker import client
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.registry import config_path
-from kvorum.interface import Work
-from kvorum.lifecycle.host_boot import HostGuests
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.vm import runner as vm_runner
-from kvorum.lifecycle.vm.usb_watch import UsbWatch
-from kvorum.operations.snapshots import quiesce
+from kvorum.guests.lifecycle.host_boot import HostGuests
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.vm import runner as vm_runner
+from kvorum.guests.lifecycle.vm.usb_watch import UsbWatch
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.snapshots import quiesce
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import jobs
 from kvorum.store import Rename
-from kvorum.tasks import TaskRunner
 
 # ruff: noqa: F811
 USER, BULK, HA, HOST = Origin.USER, Origin.BULK, Origin.HA, Origin.HOST

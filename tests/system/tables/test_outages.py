@@ -18,8 +18,8 @@ from three_nodes import NAMES, ThreeNodes, until
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.recovery import MIN_PAUSE_S, Recovery, Urgency
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.snapshots.snapshots import Snapshots
 
 VM = "/nodes/n1/qemu/100"
 PROMPT_S = 30.0

@@ -13,9 +13,9 @@ from generators.declarations import all_methods
 from three_nodes import ThreeNodes
 
 import kvorum
-from kvorum.access.files.names import AREAS
+from kvorum.api.access.files.names import AREAS
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import Conflict
-from kvorum.interface import Identity
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Edit
 from kvorum.store.cluster_files import RemovedNode

@@ -28,13 +28,12 @@ from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests.registry import config_path
-from kvorum.guests.status.statistics import read_records
-from kvorum.moving import hold
-from kvorum.operations.migration.request import Request
-from kvorum.operations.migration.target import Incoming
-from kvorum.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
-from kvorum.operations.volumes.unfinished import Note, Unfinished
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.status.statistics import read_records
+from kvorum.guests.operations.migration.request import Request
+from kvorum.guests.operations.migration.target import Incoming
+from kvorum.guests.operations.vm.importing.partial import PartialCopies, PartialCopy, PartialDisk
+from kvorum.guests.operations.volumes.unfinished import Note, Unfinished
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.records import primary
@@ -48,6 +47,7 @@ from kvorum.storage.half_made import IncompleteVolumes
 from kvorum.storage.renames import Rename, Renames
 from kvorum.storage.roles.disks import GuestDisks
 from kvorum.store import Change, Delete, File, Write, set_aside
+from kvorum.workflows.pve_import import hold
 
 SOURCE = Path(kvorum.__file__).parent
 TINY = "memory: 32\nvga: none\n"
@@ -272,20 +272,20 @@ Command = Callable[[Case], Awaitable[None]]
 COMMANDS: dict[str, list[Command]] = {
     "storage/methods/volumes.py": [Case.free],
     "storage/half_made.py": [remove_incomplete],
-    "operations/volumes/unfinished.py": [recover_operation],
-    "operations/destroy.py": [destroy, destroy_unreferenced, destroy_container],
-    "operations/container/change.py": [delete_unused_volume],
-    "operations/container/creation.py": [restore_over_container],
-    "operations/vm/change.py": [unlink],
-    "operations/disk_move/move.py": [move, move_volume],
-    "operations/snapshots/snapshots.py": [delete_snapshot],
-    "operations/vm/hibernate/hibernation.py": [discard_saved_memory],
+    "guests/operations/volumes/unfinished.py": [recover_operation],
+    "guests/operations/destroy.py": [destroy, destroy_unreferenced, destroy_container],
+    "guests/operations/container/change.py": [delete_unused_volume],
+    "guests/operations/container/creation.py": [restore_over_container],
+    "guests/operations/vm/change.py": [unlink],
+    "guests/operations/disk_move/move.py": [move, move_volume],
+    "guests/operations/snapshots/snapshots.py": [delete_snapshot],
+    "guests/operations/vm/hibernate/hibernation.py": [discard_saved_memory],
     "backup/restore/restore.py": [restore_over],
-    "operations/vm/importing/partial.py": [discard_import],
-    "operations/leftovers.py": [remove_orphans],
-    "lifecycle/next_start.py": [start_with_pending_removal],
-    "operations/migration/source.py": [migrate, migrate_container],
-    "operations/migration/target.py": [abort_incoming_migration],
+    "guests/operations/vm/importing/partial.py": [discard_import],
+    "guests/operations/leftovers.py": [remove_orphans],
+    "guests/lifecycle/next_start.py": [start_with_pending_removal],
+    "guests/operations/migration/source.py": [migrate, migrate_container],
+    "guests/operations/migration/target.py": [abort_incoming_migration],
     "replication/transfer/storages.py": [remove_replica],
     "replication/copies/deletion.py": [delete_left_disks],
     "replication/copies/last_state.py": [remove_last_state],
@@ -293,16 +293,16 @@ COMMANDS: dict[str, list[Command]] = {
 """The commands, by the module that passes existing disks to ``Volumes.remove`` or to an operation."""
 SAMPLED = () if SOAK else (move_volume, migrate_container, restore_over_container)
 """These slow commands meet only every fifth claim."""
-ONLY_BACKUPS = {"backup/places/pruner.py", "backup/vzdump/targets.py", "backup/methods/twins.py"}
-ONLY_TEMPLATES = {"operations/container/methods/templates.py"}
+ONLY_BACKUPS = {"backup/pruning/pruner.py", "backup/vzdump/targets.py", "backup/methods/twins.py"}
+ONLY_TEMPLATES = {"guests/operations/container/methods/templates.py"}
 """This module refuses every disk, and has a test of its own."""
-ONLY_NEW = {"operations/migration/preparation.py", "backup/restore/resuming.py"}
+ONLY_NEW = {"guests/operations/migration/preparation.py", "backup/restore/resuming.py"}
 """These modules remove only volumes that their migration or restore has created."""
 ONLY_SHARED = {"replication/copies/promotion.py"}
 """The table's disks are local, so this module has a test of its own."""
-ONLY_BASES = {"operations/vm/images/bases.py"}
+ONLY_BASES = {"guests/operations/vm/images/bases.py"}
 """This module removes only images' bases, which guests/test_launch.py tries with and without clones."""
-ONLY_ROOTS = {"operations/container/image_change.py"}
+ONLY_ROOTS = {"guests/operations/container/image_change.py"}
 """This module needs the root volume of an OCI image, so together/test_container_images.py tries a claim."""
 
 
@@ -317,16 +317,19 @@ async def make_template(case: Case) -> None:
     await case.cluster.run("POST", f"{vm}/template")
 
 
-GIVING_AWAY = {"operations/volumes/unfinished.py": reassign, "operations/clone/template.py": make_template}
+GIVING_AWAY = {
+    "guests/operations/volumes/unfinished.py": reassign,
+    "guests/operations/clone/template.py": make_template,
+}
 """The commands after which a disk serves other guests, by the module that renames it."""
 RENAMING_NEW = {
-    "operations/vm/images/bases.py",
-    "operations/vm/importing/imports.py",
+    "guests/operations/vm/images/bases.py",
+    "guests/operations/vm/importing/imports.py",
     "replication/copies/recovery.py",
 }
 """These modules rename only volumes that they have just made."""
 RENAMING_OWN = {
-    "storage/renames.py", "cluster/join/vmid_remap.py", "operations/migration/target.py",
+    "storage/renames.py", "cluster/join/vmid_remap.py", "guests/operations/migration/target.py",
     "replication/copies/promotion.py", "replication/copies/last_state.py",
     "replication/copies/old_history.py", "replication/transfer/disk_names.py",
 }  # fmt: skip

@@ -13,16 +13,16 @@ import pytest
 from stream_server import unix_server
 from three_nodes import ThreeNodes, until
 
+from kvorum.api.declaration import Identity
+from kvorum.api.tasks import TaskRunner, scheduler
 from kvorum.backup.jobs import scripts, watch
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.job import BackupJobs
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Identity
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
 from kvorum.store import cluster_log
-from kvorum.tasks import TaskRunner, scheduler
 
 MANUAL = Path(__file__).parents[3] / "docs/reference/backup.md"
 PVESM = """\

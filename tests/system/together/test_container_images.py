@@ -12,16 +12,16 @@ from image_servers import Member, entry, oci_archive, tar_of
 from plain_containers import cluster, create, image, needs_mounts, plain_runner, root_of, running_config  # noqa: F401
 from three_nodes import Task, ThreeNodes, until
 
-from kvorum.container.templates import oci
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import NodeVersions
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.registry import Registry
-from kvorum.guests.status.crashes import Crash
-from kvorum.lifecycle.container_runner import ContainerRunner
-from kvorum.operations.container import image_change
-from kvorum.operations.container.image_change import ImageChange, previous_keys
+from kvorum.guests.container.templates import oci
+from kvorum.guests.lifecycle.container_runner import ContainerRunner
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.model.status.crashes import Crash
+from kvorum.guests.operations.container import image_change
+from kvorum.guests.operations.container.image_change import ImageChange, previous_keys
 
 # ruff: noqa: F811
 

@@ -13,10 +13,10 @@ from old_server import make_tree as make_server
 from three_nodes import ThreeNodes
 from way_back import after_hours
 
-from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.registry import Registry
+from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.registry import Registry
 
 pytestmark = [
     needs_root,

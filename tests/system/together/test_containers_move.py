@@ -14,15 +14,15 @@ from guests_world import Lines
 from plain_containers import cluster, create, held_elsewhere, mounted, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import ThreeNodes, until
 
-from kvorum.container.volumes import ContainerVolumes, attachment, freezer
-from kvorum.container.volumes.attachment import Attachment
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.gate import Origin
-from kvorum.guests.registry import Registry
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import PointDisk, PointsInTime
-from kvorum.operations.restarts import Restarts
+from kvorum.guests.container.volumes import ContainerVolumes, attachment, freezer
+from kvorum.guests.container.volumes.attachment import Attachment
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.gate import Origin
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.operations.point_in_time import PointDisk, PointsInTime
+from kvorum.guests.operations.restarts import Restarts
 from kvorum.replication.copies.migration import ReplicaCopies
 
 # ruff: noqa: F811
@@ -218,7 +218,7 @@ async def test_a_container_that_cannot_migrate_keeps_running_or_starts_again(
     await cluster.run("POST", f"{CT}/status/stop")
     await cluster.call("PUT", f"{CT}/config", {"mp0": "/srv,mp=/media,shared=1"})
     await cluster.run("POST", f"{CT}/status/start")
-    monkeypatch.setattr("kvorum.operations.migration.source.copy_disks", failing)
+    monkeypatch.setattr("kvorum.guests.operations.migration.source.copy_disks", failing)
     with pytest.raises(KvorumError, match="CT 200 was not migrated: the disk is broken"):
         await cluster.run("POST", f"{CT}/migrate", request)
     assert manager.running(200) and not config(cluster).lock
@@ -247,7 +247,7 @@ async def test_a_container_starts_again_if_the_daemon_ends_during_its_migration(
     copying = asyncio.Event()
     await create(cluster, start=1)
     await write(cluster, "kept")
-    monkeypatch.setattr("kvorum.operations.migration.source.copy_disks", endless)
+    monkeypatch.setattr("kvorum.guests.operations.migration.source.copy_disks", endless)
     await cluster.call("POST", f"{CT}/migrate", {"target": "n2", "restart": 1})
     await until(copying.is_set)
     assert not cluster.runs_on(200)
@@ -267,7 +267,7 @@ async def test_a_container_starts_again_after_an_outage_during_its_migration(
             cluster.set_online(name, False)
 
     await create(cluster, start=1)
-    monkeypatch.setattr("kvorum.operations.migration.source.copy_disks", lose_quorum)
+    monkeypatch.setattr("kvorum.guests.operations.migration.source.copy_disks", lose_quorum)
     task = await cluster.wait(await cluster.call("POST", f"{CT}/migrate", {"target": "n2", "restart": 1}))
     assert not task.succeeded and not cluster.runs_on(200)
     for name in ("n2", "n3"):

@@ -13,12 +13,12 @@ from three_nodes import ThreeNodes, until
 from updating_nodes import PATH, ended, machines_of
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.configs import parse_config
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.qemu.qmp import Monitor
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.changes import read_status
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu.qmp import Monitor
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.transfer.rollback import Rollback
 from kvorum.storage.images import operations

@@ -16,7 +16,7 @@ from way_back import go_back
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.timeline import listing
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import UNDO_NOTE
 

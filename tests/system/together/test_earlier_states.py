@@ -15,7 +15,7 @@ from three_nodes import TaskFailed, until
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.keep import periods
+from kvorum.core.keep import periods
 from kvorum.replication.copies import clone
 from kvorum.replication.copies.failover_runner import Failovers
 from kvorum.replication.copies.keeper import CopyKeeper
@@ -111,7 +111,7 @@ async def test_thirty_days_leave_the_points_of_the_rules_across_migrations_and_f
     cluster, rules = three_nodes, "keep-last=2,keep-daily=2,keep-weekly=4"
     days = [datetime(2024, 1, 1, 12) + timedelta(days=day) for day in range(30)]
     clock = SimpleNamespace(monotonic=time.monotonic, time=days[0].timestamp)
-    cluster.patch.setattr("kvorum.operations.point_in_time.points.time", clock)
+    cluster.patch.setattr("kvorum.guests.operations.point_in_time.points.time", clock)
     await cluster.create(100, scsi0=LOCAL, start=1)
     job = {"id": "100-0", "target": "n2", "schedule": "2099-1-1", "prune-points": rules}
     await cluster.call("POST", "/cluster/replication", job)

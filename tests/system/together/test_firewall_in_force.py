@@ -11,16 +11,16 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from three_nodes import ThreeNodes
 
+from kvorum.api.declaration import Identity
 from kvorum.cli import firewall as command
 from kvorum.cli.output.firewall import decision
 from kvorum.cli.output.firewall import status as status_text
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
-from kvorum.firewall import load_problems
-from kvorum.firewall.document import Document
-from kvorum.firewall.loader import Loader
-from kvorum.firewall.model import MAX_GUEST_RULES
-from kvorum.interface import Identity
+from kvorum.network.firewall import load_problems
+from kvorum.network.firewall.document import Document
+from kvorum.network.firewall.loader import Loader
+from kvorum.network.firewall.model import MAX_GUEST_RULES
 from kvorum.storage import identities
 
 ON = "[OPTIONS]\nenable: 1\n"

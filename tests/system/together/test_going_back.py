@@ -14,12 +14,12 @@ from three_nodes import DEADLINE_S, TaskFailed, until
 from way_back import after_hours, back_up, codes, entries, go_back, plan, snapshot, undo, volumes
 
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.guests import snapshot_tree as tree
-from kvorum.lifecycle import power as lifecycle
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots.disks import Disks
-from kvorum.operations.snapshots.snapshots import Snapshots
-from kvorum.operations.snapshots.undo import Expiry
+from kvorum.guests.lifecycle import power as lifecycle
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.operations.snapshots.disks import Disks
+from kvorum.guests.operations.snapshots.snapshots import Snapshots
+from kvorum.guests.operations.snapshots.undo import Expiry
 
 # ruff: noqa: F811
 PATH = "/kvorum/guests/100/go-back"
@@ -232,7 +232,9 @@ async def test_a_loss_needs_the_digest_of_the_plan_that_names_it(three_nodes):
     await nodes.create(100, scsi0=LOCAL, scsi1=LOCAL)
     await snapshot(nodes, "one")
     harmless = await plan(nodes, "one")
-    nodes.patch.setattr("kvorum.operations.snapshots.undo._may_choose_disks", lambda _: False)  # as with 0.6
+    nodes.patch.setattr(
+        "kvorum.guests.operations.snapshots.undo._may_choose_disks", lambda _: False
+    )  # as with 0.6
     await nodes.call("PUT", f"{nodes.vm(100)}/config", {"scsi2": "local:0.001,format=raw", "delete": "scsi1"})
     made = await plan(nodes, "one")
     assert [(each["code"], each["names"]) for each in made["loses"]] == [

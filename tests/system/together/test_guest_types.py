@@ -9,15 +9,15 @@ from generators.declarations import all_methods
 from guests_world import Lines
 from three_nodes import ThreeNodes, until
 
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.vzdump.defaults import BUILT_IN
 from kvorum.backup.vzdump.job import BackupJob, BackupJobs
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.errors import KvorumError
-from kvorum.guests.fit import Code, Node, Offer, Way
-from kvorum.lifecycle import start_problems
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.placement.guest import Guest
-from kvorum.placement.rules import judge
+from kvorum.guests.lifecycle import start_problems
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.fit import Code, Node, Offer, Way
+from kvorum.guests.placement.guest import Guest
+from kvorum.guests.placement.rules import judge
 
 PATH = "nodes/n1/lxc/200.conf"
 TEXT = """hostname: dns

@@ -15,9 +15,9 @@ from three_nodes import TaskFailed
 from way_back import after_hours, back_up, codes, entries, go_back, plan, snapshot, undo, volumes
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests import snapshot_tree as tree
-from kvorum.lifecycle import power as lifecycle
-from kvorum.operations.snapshots.disks import Disks
+from kvorum.guests.lifecycle import power as lifecycle
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.operations.snapshots.disks import Disks
 from kvorum.replication.copies import listing
 from kvorum.replication.copies.clone import copy_volume
 from kvorum.replication.transfer.rollback import Rollback
@@ -201,7 +201,7 @@ async def test_a_wrong_clock_expires_no_kept_snapshot_and_one_gives_way_for_spac
     await nodes.create(100, scsi0=LOCAL)
     backup = await back_up(nodes)
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("kvorum.operations.snapshots.undo.UNDO_S", -DAY_S)  # as if the clock were behind
+        patch.setattr("kvorum.guests.operations.snapshots.undo.UNDO_S", -DAY_S)  # as if the clock were behind
         await go_back(nodes, backup)
     (entry,) = await entries(nodes, kind="snapshot")
     await after_hours(nodes, 23)
@@ -264,7 +264,7 @@ async def test_a_replica_follows_disks_that_have_swapped_their_keys(three_nodes)
     await power(nodes, "stop")
     before = files(nodes)
     ahead = SimpleNamespace(time=lambda: time.time() + DAY_S)
-    nodes.patch.setattr("kvorum.guests.replaced_disks.time", ahead)
+    nodes.patch.setattr("kvorum.guests.model.replaced_disks.time", ahead)
     await configure(nodes, delete="scsi0,scsi1")
     await configure(nodes, scsi0=before["scsi1"], scsi1=before["scsi0"])
     text, task = await go_back(nodes, point, start=1)

@@ -11,7 +11,7 @@ from memory_store import MemoryStore
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.registry import config_path
 from kvorum.ha.status import reports
 from kvorum.replication.copies import clone, off_nodes
 from kvorum.replication.copies.keeper import CopyKeeper

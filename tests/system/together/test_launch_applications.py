@@ -18,17 +18,17 @@ from image_servers import entry, oci_archive, tar_of
 from plain_containers import PlainContainer, cluster, create, image, needs_mounts, plain_runner, root_of  # noqa: F401
 from three_nodes import Task, ThreeNodes
 
-from kvorum.container import inside
-from kvorum.container.templates import application, oci, registry
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.registry import Registry
-from kvorum.guests.status.crashes import Crash
-from kvorum.lifecycle.container_runner import ContainerRunner
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.container import image_change
-from kvorum.operations.container import launch as launching
+from kvorum.guests.container import inside
+from kvorum.guests.container.templates import application, oci, registry
+from kvorum.guests.lifecycle.container_runner import ContainerRunner
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.model.status.crashes import Crash
+from kvorum.guests.operations.container import image_change
+from kvorum.guests.operations.container import launch as launching
 
 # ruff: noqa: F811
 

@@ -20,19 +20,19 @@ from plain_containers import needs_mounts, plain_runner  # noqa: F401
 from restic_repository import needs_restic
 from three_nodes import ThreeNodes
 
-from kvorum.backup.places.pruner import Pruner
+from kvorum.backup.pruning.pruner import Pruner
 from kvorum.backup.restore import restore
 from kvorum.core import programs
+from kvorum.core.keep import periods
+from kvorum.core.keep.permit import NOTHING, Permit
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.keep import periods
-from kvorum.keep.permit import NOTHING, Permit
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots import undo
-from kvorum.operations.snapshots.disks import Disks
-from kvorum.operations.snapshots.snapshots import Snapshots
-from kvorum.qemu.tracking.tracker import Tracker
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.operations.snapshots import undo
+from kvorum.guests.operations.snapshots.disks import Disks
+from kvorum.guests.operations.snapshots.snapshots import Snapshots
+from kvorum.guests.qemu.tracking.tracker import Tracker
 from kvorum.replication.copies import old_history, point_snapshots
 from kvorum.replication.copies.stray_points import StrayPoints
 from kvorum.replication.records import holds, replica
@@ -113,7 +113,7 @@ from kvorum.backup import pieces
 right, size = pieces.overlapped_pieces, pieces.PIECE_BYTES
 aligned = lambda extent: extent._replace(offset=extent.offset // size * size)
 pieces.overlapped_pieces = lambda extents, end: right(map(aligned, extents), end)
-runpy.run_module("kvorum.backup.worker", run_name="__main__")
+runpy.run_module("kvorum.backup.worker_main", run_name="__main__")
 """
 
 
@@ -121,7 +121,9 @@ def drop_last_pieces(patch: pytest.MonkeyPatch) -> None:
     worker = programs.worker
     faulty = [sys.executable, "-c", _COUNT_PIECES_BY_LENGTH]
     patch.setattr(
-        programs, "worker", lambda *given: faulty if given == ("kvorum.backup.worker",) else worker(*given)
+        programs,
+        "worker",
+        lambda *given: faulty if given == ("kvorum.backup.worker_main",) else worker(*given),
     )
 
 

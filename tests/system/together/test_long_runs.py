@@ -9,12 +9,12 @@ from replica_bytes import MIB, content, pattern, record, start, write
 from sync_world import running_world
 from three_nodes import ThreeNodes, until
 
-from kvorum.blocks import copier
-from kvorum.operations.rate import RateLimiter
+from kvorum.guests.operations.rate import RateLimiter
 from kvorum.replication.jobs import runner
 from kvorum.replication.transfer import progress
 from kvorum.replication.transfer.comparison import Comparison
 from kvorum.replication.transfer.source import Sender
+from kvorum.storage.blocks import copier
 
 VERIFY = "/kvorum/nodes/n1/replication/100-0/verify"
 

@@ -20,18 +20,18 @@ from permits import ANYTHING
 from restic_repository import PASSWORD, create_repository, needs_restic
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.access import read_users
+from kvorum.api.access import read_users
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError, PermissionDenied
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.lifecycle.host_boot import HostGuests
-from kvorum.moving.before_move import System
-from kvorum.settings import members, record, restoring, shelves
+from kvorum.guests.lifecycle.host_boot import HostGuests
 from kvorum.storage import Storages
 from kvorum.store import Member, Membership, restore_marker
-from kvorum.tasks import TaskRunner
-from kvorum.upgrade.service import Upgrade
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
+from kvorum.workflows.config_backup import members, record, restoring, shelves
+from kvorum.workflows.pve_import.before_move import System
+from kvorum.workflows.upgrade.service import Upgrade
 
 PATH, VZDUMP = "/kvorum/cluster/settings", "/nodes/n1/vzdump"
 

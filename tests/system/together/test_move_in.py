@@ -13,10 +13,10 @@ from old_server import SYSTEM, make_tree, run_script, vm
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.errors import KvorumError, NoQuorum, PermissionDenied
-from kvorum.lifecycle import start_problems
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.moving.hold import RECORD, Hold, Waiting, encode
-from kvorum.operations.volumes.unfinished import Note, Unfinished
+from kvorum.guests.lifecycle import start_problems
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.volumes.unfinished import Note, Unfinished
+from kvorum.workflows.pve_import.hold import RECORD, Hold, Waiting, encode
 
 MOVE, VMIDS = "/kvorum/move-in", range(100, 120)
 KVORUM_VM = "/kvorum/nodes/n1/qemu"

@@ -10,16 +10,16 @@ import pytest
 from api_schema import answer_faults
 from three_nodes import ThreeNodes, until
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.addresses import leases_of
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.node_dns import name_servers, with_network_defaults
-from kvorum.guests.registry import Registry
-from kvorum.interface import Identity
-from kvorum.network.vnets import config, ipam, stored
-from kvorum.sdn.leases import Follower
-from kvorum.sdn.loader import NetworkLoader
-from kvorum.sdn.problems import find
+from kvorum.guests.model.addresses import leases_of
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.node_dns import name_servers, with_network_defaults
+from kvorum.guests.model.registry import Registry
+from kvorum.host_network.vnets import config, ipam, stored
+from kvorum.network.sdn.leases import Follower
+from kvorum.network.sdn.loader import NetworkLoader
+from kvorum.network.sdn.problems import find
 from kvorum.store import Edit
 
 NETWORKS, FORWARDS, SDN = "/kvorum/cluster/networks", "/kvorum/cluster/forwards", "/cluster/sdn"
@@ -454,7 +454,7 @@ async def test_a_tenant_sees_and_uses_only_its_network_and_its_rights_go_with_th
         texts = ("127.0.0.1", "fe80::1%3", "2001:db8::7", "<b>", "192.0.2.7")
         return [{"name": "down"}, {"ip-addresses": [{"ip-address": each} for each in texts]}]
 
-    monkeypatch.setattr("kvorum.vm.machine.agent.AgentChannel.execute", agent)
+    monkeypatch.setattr("kvorum.guests.vm.machine.agent.AgentChannel.execute", agent)
     await cluster.call("PUT", "/nodes/n1/qemu/100/config", {"agent": 1})
     await cluster.run("POST", "/nodes/n1/qemu/100/status/start")
     (reach,) = await cluster.call("GET", REACH, {"vms": "100,101"}, user=ann, on="n2")

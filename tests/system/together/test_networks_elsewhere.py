@@ -12,15 +12,15 @@ from msgspec import structs
 from old_server import make_tree, run_script
 from three_nodes import ThreeNodes, until
 
+from kvorum.api.declaration import Context, Identity
 from kvorum.cli import firewall as command
 from kvorum.cli.failures import CommandFailure
 from kvorum.core.errors import ParameterError
-from kvorum.firewall.isolated import Isolation
-from kvorum.firewall.loader import Loader
-from kvorum.firewall.methods import in_force
-from kvorum.firewall.openings import keep_forwards_open
-from kvorum.interface import Context, Identity
-from kvorum.network.vnets import stored
+from kvorum.host_network.vnets import stored
+from kvorum.network.firewall.isolated import Isolation
+from kvorum.network.firewall.loader import Loader
+from kvorum.network.firewall.methods import in_force
+from kvorum.network.firewall.openings import keep_forwards_open
 from kvorum.store import Edit, edit_files
 
 NETWORKS, FIREWALL = "/kvorum/cluster/networks", "/nodes/n1/qemu/100/firewall"

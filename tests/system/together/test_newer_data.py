@@ -12,9 +12,10 @@ from guest_copies import OFF, cloned, copies, delete, power, recover, replicated
 from sync_world import World, world_fixture  # noqa: F401
 from three_nodes import TaskFailed, ThreeNodes, until
 
-from kvorum.guests import disk_ids
-from kvorum.guests.registry import config_path
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.vm.synchronous.graph import Graph
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.problems import find_problems
 from kvorum.replication.jobs import doubts
@@ -24,7 +25,6 @@ from kvorum.replication.transfer.source import Sender
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 from kvorum.store import Delete, Write
-from kvorum.vm.synchronous.graph import Graph
 
 
 async def fail_over(cluster: ThreeNodes, lost: str, target: str) -> None:

@@ -12,9 +12,9 @@ from permits import ANYTHING
 from three_nodes import ThreeNodes, until
 
 from kvorum.core.guest_errors import GuestError
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots.disks import present_disks
-from kvorum.qemu import block_nodes
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.snapshots.disks import present_disks
+from kvorum.guests.qemu import block_nodes
 from kvorum.replication.copies.point_snapshots import removal
 
 Step = Callable[[ThreeNodes], Awaitable[object]]

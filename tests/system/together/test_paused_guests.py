@@ -16,9 +16,9 @@ from three_nodes import NAMES, ThreeNodes, until
 from kvorum.backup.jobs.watch import last_backups
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.core.errors import KvorumError
-from kvorum.lifecycle import disk_probe
-from kvorum.lifecycle.disk_failures import DiskFailures
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle import disk_probe
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.records import primary
 from kvorum.replication.records.config import jobs
@@ -145,7 +145,7 @@ async def test_a_guest_runs_on_its_target_as_soon_as_the_quorum_is_back(network:
     await cluster.create(100, scsi0=DISK, start=1)
     transact = cluster["n2"].store.transact
     cluster.patch.setattr(cluster["n2"].store, "transact", lose_quorum)
-    cluster.patch.setattr("kvorum.operations.migration.handover.TargetNode.resume", no_call)
+    cluster.patch.setattr("kvorum.guests.operations.migration.handover.TargetNode.resume", no_call)
     parameters = {"target": "n2", "online": 1, "with-local-disks": 1}
     await cluster.wait(await cluster.call("POST", f"{VM}/migrate", parameters))
     network.heal()

@@ -9,8 +9,8 @@ from chat_services import chat_services
 from three_nodes import NAMES, ThreeNodes, until
 
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.monitoring.problems import notices
 from kvorum.notifications.conditions import Conditions
-from kvorum.problems import notices
 
 
 async def test_a_problem_of_all_nodes_is_one_message_also_after_a_restart(

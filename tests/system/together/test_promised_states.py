@@ -9,7 +9,7 @@ from snapshot_histories import tool
 from three_nodes import TaskFailed, until
 
 from kvorum.core.features import NodeVersions
-from kvorum.keep.replicas import NO_HOLDS
+from kvorum.core.keep.replicas import NO_HOLDS
 from kvorum.replication.copies import stray_points
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.stray_points import StrayPoints
@@ -26,7 +26,7 @@ GO_BACK = "/kvorum/guests/100/go-back"
 @pytest.fixture(autouse=True)
 def impatient(monkeypatch):
     """These VMs have no system that would react to the power button."""
-    monkeypatch.setattr("kvorum.lifecycle.power.SWITCH_OFF_S", 0.0)
+    monkeypatch.setattr("kvorum.guests.lifecycle.power.SWITCH_OFF_S", 0.0)
 
 
 async def add_job(cluster, number, target, rules):
@@ -124,7 +124,9 @@ async def test_the_state_that_is_kept_for_a_day_outlasts_its_job(three_nodes, en
     (row,) = [row for row in await cluster.call("GET", "/kvorum/copies/100") if row["node"] == "n2"]
     await sweep(cluster)
     assert row["remark"] == "undo" and await byte_in(cluster, row["copy"]) == 2
-    cluster.patch.setattr("kvorum.keep.replicas.undoes", lambda *_: False)  # as after a jump of the clock
+    cluster.patch.setattr(
+        "kvorum.core.keep.replicas.undoes", lambda *_: False
+    )  # as after a jump of the clock
     await sweep(cluster)
     assert row["copy"] in await listed(cluster)
     if end == "space":

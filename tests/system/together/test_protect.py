@@ -13,17 +13,17 @@ from plain_containers import cluster, needs_mounts, plain_runner  # noqa: F401
 from small_storage import Target
 from three_nodes import DEADLINE_S, NAMES, TaskFailed, ThreeNodes, until
 
+from kvorum.api.tasks import TaskRunner
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import protect as printer
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.model.status.statistics import read_records
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
+from kvorum.monitoring.verdict.wording import brief
 from kvorum.node.services import ServiceControl
-from kvorum.protection.wording import brief
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.storage import statistics
-from kvorum.tasks import TaskRunner
 
 PATH = "/kvorum/cluster/protect"
 MIB = 1 << 20
@@ -229,8 +229,8 @@ async def test_the_first_backup_belongs_to_the_job_and_other_backups_and_jobs_st
 async def test_local_backups_are_kept_on_two_nodes_and_tested(cluster: ThreeNodes) -> None:  # noqa: F811
     cluster.patch.setattr("kvorum.backup.restore_test.boot.SETTLE_S", 0.1)
     cluster.patch.setattr("kvorum.backup.restore_test.isolation.RESERVE_BYTES", 0)
-    cluster.patch.setattr("kvorum.protection.setup.plan.LEAST_READ_BYTES", 0)
-    cluster.patch.setattr("kvorum.protection.setup.task.VERDICT_S", 600.0)
+    cluster.patch.setattr("kvorum.workflows.protect.plan.LEAST_READ_BYTES", 0)
+    cluster.patch.setattr("kvorum.workflows.protect.task.VERDICT_S", 600.0)
     await plain_containers.create(cluster, memory=16)
     task = await cluster.run("POST", PATH, {"vms": 200, "storage": "local"})
     assert task.status == "OK" and "1 of 1 protected." in task.log, task.log
@@ -259,8 +259,8 @@ async def test_no_guest_waits_for_the_test_of_another_guests_backup(three_nodes:
         counts.append(len(await backups(three_nodes)))
         raise KvorumError("no memory")
 
-    three_nodes.patch.setattr("kvorum.protection.setup.steps.Steps._test", test)
-    three_nodes.patch.setattr("kvorum.protection.setup.task.VERDICT_S", 0.1)
+    three_nodes.patch.setattr("kvorum.workflows.protect.steps.Steps._test", test)
+    three_nodes.patch.setattr("kvorum.workflows.protect.task.VERDICT_S", 0.1)
     for vmid in (100, 101):
         await create_filled(three_nodes, vmid, "n1", 5)
     task = await three_nodes.run("POST", PATH, {"vms": "100,101", "replica": 0, "ha": 0})

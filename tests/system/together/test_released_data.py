@@ -25,13 +25,13 @@ from updating_nodes import PATH, ended, machines_of
 
 from kvorum.cluster.join.join_token import parse_token
 from kvorum.core.errors import AuthenticationError, KvorumError
-from kvorum.corosync import Configuration
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.vm.images import downloads
 from kvorum.node.setup import answers
-from kvorum.operations.vm.images import downloads
 from kvorum.storage import Storages, pins
 from kvorum.storage.imports.vmware import vmdk
 from kvorum.store import absences
+from kvorum.store.corosync import Configuration
 
 
 @needs_mounts

@@ -12,8 +12,8 @@ from replica_bytes import content, pattern, start, write
 from three_nodes import ThreeNodes, until
 
 from kvorum.backup.vzdump.guest import GuestBackups
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.rate import RateLimiter
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.operations.rate import RateLimiter
 from kvorum.replication.jobs.runner import Runner
 
 BACKUP = {"vmid": 100, "storage": "local"}

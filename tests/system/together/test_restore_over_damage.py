@@ -11,11 +11,11 @@ from way_back import after_hours, back_up, codes, entries, go_back, plan, snapsh
 
 from kvorum.backup.restore.restore import Restores
 from kvorum.core.errors import KvorumError
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.registry import Registry
-from kvorum.lifecycle import power as lifecycle
-from kvorum.lifecycle.disk_failures import DiskFailure, DiskFailures
-from kvorum.qemu.io_errors import IoError
+from kvorum.guests.lifecycle import power as lifecycle
+from kvorum.guests.lifecycle.disk_failures import DiskFailure, DiskFailures
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.qemu.io_errors import IoError
 
 # ruff: noqa: F811
 

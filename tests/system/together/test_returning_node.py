@@ -4,8 +4,8 @@ import pytest
 from guest_copies import LOCAL, cloned, copies
 from three_nodes import until
 
-from kvorum.guests import disk_ids
-from kvorum.guests.registry import config_path
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.registry import config_path
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import FILE

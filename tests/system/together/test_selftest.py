@@ -12,19 +12,19 @@ import pytest
 from three_nodes import DEADLINE_S, ThreeNodes, until
 from unit.ha.test_ha_checks import cluster
 
+from kvorum.api.tasks import TaskRunner
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.problems import Object, Problem, Severity
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.vm.machine import tpm_setup
 from kvorum.ha.outlook.prospects import Prospects
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.monitoring.problems.runner import Runner
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions
 from kvorum.notifications.notifier import Notifier
-from kvorum.problems.runner import Runner
-from kvorum.selftest import guest, network, obstacles, runs, steps, task, wire
-from kvorum.selftest.agent import Agent
-from kvorum.selftest.sweeper import Sweeper
-from kvorum.tasks import TaskRunner
-from kvorum.vm.machine import tpm_setup
+from kvorum.workflows.selftest import guest, network, obstacles, runs, steps, task, wire
+from kvorum.workflows.selftest.agent import Agent
+from kvorum.workflows.selftest.sweeper import Sweeper
 
 PATH = "/kvorum/cluster/selftest"
 
@@ -76,7 +76,7 @@ async def test_two_nodes_are_tested_beside_one_that_is_off_and_users_notice_noth
 async def test_the_test_vm_of_an_old_qemu_has_no_iothread_which_would_fail_its_backup(
     nodes: ThreeNodes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("kvorum.selftest.agent.is_older_than", lambda version, major: True)
+    monkeypatch.setattr("kvorum.workflows.selftest.agent.is_older_than", lambda version, major: True)
     node, vmid = nodes["n1"], 999990000
     async with node.service(Sweeper).sparing(vmids := range(vmid, vmid + 1)):
         run = runs.Run("n1", (runs.Searched("n1", ("local",)),))

@@ -9,14 +9,14 @@ from unittest.mock import Mock
 import pytest
 from three_nodes import Task, TaskFailed, ThreeNodes, until
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import ParameterError
-from kvorum.guests.registry import config_path
-from kvorum.guests.status.statistics import read_records
-from kvorum.guests.vm_config import cpu_models
-from kvorum.interface import Identity
-from kvorum.lifecycle import start_problems
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.placement import offers
+from kvorum.guests.lifecycle import start_problems
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.status.statistics import read_records
+from kvorum.guests.model.vm_config import cpu_models
+from kvorum.guests.placement import offers
 
 VM, LOCAL = "/nodes/n1/qemu/100", "local:0.01,format=qcow2"
 MOVE = {"online": 1, "with-local-disks": 1}

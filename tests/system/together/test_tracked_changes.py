@@ -13,12 +13,12 @@ from replica_bytes import MIB
 from sync_world import World, world_fixture  # noqa: F401
 from three_nodes import DEADLINE_S, ThreeNodes, until
 
-from kvorum.blocks import nbd
 from kvorum.core.ids import VolumeId
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.replication.sync import starts
 from kvorum.replication.transfer.target import Receiver
+from kvorum.storage.blocks import nbd
 
 DATA_MIB = 64
 

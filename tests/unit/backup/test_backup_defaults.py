@@ -9,11 +9,11 @@ from guests_world import MemoryStore
 from stand_ins import Everything
 from tenants import Rights
 
+from kvorum.api.declaration import Context, Identity, Services
 from kvorum.backup.methods.vzdump import DefaultsParameters, VzdumpParameters, defaults, vzdump
 from kvorum.backup.vzdump.defaults import DefaultsFile, ignored_lines, read_defaults
 from kvorum.core.errors import KvorumError, PermissionDenied
 from kvorum.core.paths import Paths
-from kvorum.interface import Context, Identity, Services
 from kvorum.storage import StorageError, Storages
 
 CONF = """# comment

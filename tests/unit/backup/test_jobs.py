@@ -9,6 +9,7 @@ from built import substitute
 from guests_world import MemoryStore
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity, NoParameters, Services
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.methods import jobs
 from kvorum.backup.methods.jobs import CreateParameters, JobId, UpdateParameters
@@ -16,8 +17,7 @@ from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import Advertised, render_version_file, version_file_path
 from kvorum.core.paths import Paths
-from kvorum.guests.registry import config_path
-from kvorum.interface import Context, Identity, NoParameters, Services
+from kvorum.guests.model.registry import config_path
 from kvorum.server.cluster_files import add_file_checks
 from kvorum.storage import Storages
 from kvorum.store import Member, Membership

@@ -5,7 +5,7 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from kvorum.blocks.nbd_handshake import ALLOCATION, Refused, offer_exports, open_export
+from kvorum.storage.blocks.nbd_handshake import ALLOCATION, Refused, offer_exports, open_export
 
 
 def shake(export: str, context: str) -> tuple[object, ...]:

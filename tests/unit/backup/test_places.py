@@ -10,8 +10,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.keep import periods
-from kvorum.keep.backups import BY_HAND, Backup, Copy, Place, Run, Side, of_command, of_run, of_settings
+from kvorum.core.keep import periods
+from kvorum.core.keep.backups import BY_HAND, Backup, Copy, Place, Run, Side, of_command, of_run, of_settings
 
 START, ONE = datetime.datetime(2026, 1, 1, 12), {"keep-last": 1}
 RULES = st.dictionaries(

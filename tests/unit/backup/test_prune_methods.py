@@ -10,11 +10,11 @@ import pytest
 from memory_store import MemoryStore
 from stand_ins import Everything, Lines
 
+from kvorum.api.declaration import Authority, Context, Identity, Services
 from kvorum.backup.methods.prune import PruneParameters, preview, remove
-from kvorum.backup.places.pruner import Pruner
+from kvorum.backup.pruning.pruner import Pruner
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.paths import Paths
-from kvorum.interface import Authority, Context, Identity, Services
 from kvorum.storage import Storages
 from kvorum.storage.errors import StorageConfigError
 

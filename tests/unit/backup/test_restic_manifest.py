@@ -12,7 +12,7 @@ import pytest
 from kvorum.backup.errors import DamagedArchive
 from kvorum.backup.pieces import PIECE_BYTES, SCRUB_CYCLE
 from kvorum.backup.restic.manifest import DiskState, next_manifest, parse
-from kvorum.blocks.nbd import Extent
+from kvorum.storage.blocks.nbd import Extent
 
 BLOCK = PIECE_BYTES // 4
 STORED = '{"version":1,"generation":2,"created":5,"configs":{},"disks":{"d":{"size":1,"generations":[1]}}}'

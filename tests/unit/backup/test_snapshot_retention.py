@@ -7,8 +7,8 @@ from datetime import datetime, timedelta
 import pytest
 
 from kvorum.backup.snapshot_jobs import retention
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.vm_config import VmConfig
 from kvorum.store import rescue_marker
 
 EMPTY = VmConfig.parse(100, "scsi0: local:100/vm-100-disk-0.qcow2,size=4G\n")

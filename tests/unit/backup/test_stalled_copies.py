@@ -6,10 +6,10 @@ from unittest.mock import AsyncMock, MagicMock, Mock
 
 import pytest
 
+from kvorum.api.declaration import TaskLog
+from kvorum.backup.place import Place
 from kvorum.backup.places import debts
-from kvorum.backup.places.model import Place
 from kvorum.core.errors import KvorumError
-from kvorum.interface import TaskLog
 
 VOLUME = "local:backup/vzdump-qemu-100-2026_01_01-00_00_00.vma"
 

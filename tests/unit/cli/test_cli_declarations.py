@@ -7,9 +7,9 @@ from generators.declarations import build, fold_families, render
 from generators.generate import COMPLETION, main
 from pydantic import Field, create_model
 
+from kvorum.api.declaration import Anyone, Boolean, Command, Method, NodeName, NodeOnly, Parameters, Vmid
+from kvorum.api.declaration.formats import TextList
 from kvorum.cli.table import Table
-from kvorum.interface import Anyone, Boolean, Command, Method, NodeName, NodeOnly, Parameters, Vmid
-from kvorum.interface.formats import TextList
 
 
 class Row(TypedDict):

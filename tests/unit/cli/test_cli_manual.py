@@ -13,7 +13,7 @@ from kvorum.cli import arguments, pvesh
 from kvorum.cli.program_texts import PROGRAMS
 from kvorum.cli.table import Table
 from kvorum.cli.usage import options
-from kvorum.lab.commands import lab
+from kvorum.devtools.lab.commands import lab
 
 TABLE = Table.load()
 PAGES = manual.pages(TABLE, "1.0", commands())

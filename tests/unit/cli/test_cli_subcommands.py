@@ -8,8 +8,8 @@ import pytest
 from click.testing import CliRunner
 
 from kvorum.cli import subcommands
+from kvorum.cli.kvorum import main
 from kvorum.core.paths import Paths
-from kvorum.lab.main import main
 
 
 @pytest.mark.parametrize("program", subcommands.programs())

@@ -10,11 +10,11 @@ from urllib.parse import parse_qsl, unquote
 
 import pytest
 
+from kvorum.api.declaration import Route, Router
 from kvorum.cli import missing_commands, own_options
 from kvorum.cli.failures import CommandFailure
 from kvorum.cli.main import local_node, main
 from kvorum.cli.table import Table
-from kvorum.interface import Route, Router
 from kvorum.storage.kinds.registry import KINDS
 
 ROUTER = Router.generated()

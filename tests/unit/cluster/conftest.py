@@ -7,14 +7,14 @@ from built import services_in
 from memory_store import MemoryStore
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity
 from kvorum.cluster.config.sync import VERSION_KEY
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.interface import Context, Identity
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 N1 = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.cluster.join.admission import (
+from kvorum.cluster.admission import (
     Admission,
     HostFacts,
     admit,
@@ -10,9 +10,9 @@ from kvorum.cluster.join.admission import (
     format_refusals,
     join_refusals,
 )
-from kvorum.cluster.join.link_options import Link, addresses, priorities
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
+from kvorum.cluster.link_options import Link, addresses, priorities
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 CLEAN = HostFacts("n2", ("10.0.0.2", "10.1.0.2"), False, False, False)
 

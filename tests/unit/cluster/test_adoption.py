@@ -12,6 +12,7 @@ from memory_store import MemoryStore
 from msgspec.structs import replace
 from stand_ins import Everything, Lines
 
+from kvorum.api.declaration import Context, Identity, NoParameters, RootOnly, Services, declared
 from kvorum.cluster.methods import adoption
 from kvorum.cluster.methods.adoption import Adopt
 from kvorum.cluster.votes import set_aside_files
@@ -19,8 +20,7 @@ from kvorum.cluster.votes.forced_quorum import forget_returned_nodes
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, DeadlineExceeded, OutcomeUnknown, ParameterError
 from kvorum.core.reconciler import until
-from kvorum.guests.registry import missing_folders
-from kvorum.interface import Context, Identity, NoParameters, RootOnly, Services, declared
+from kvorum.guests.model.registry import missing_folders
 from kvorum.store import Change, File, Member, Membership, rescue_marker, set_aside
 
 N1, N2 = Member("n1", 1, "10.0.0.1", online=False), Member("n2", 2, "10.0.0.2", online=True)

@@ -7,12 +7,12 @@ from unittest.mock import AsyncMock
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.cluster import borrowed_votes
+from kvorum.cluster.borrowed_votes import Action, decide, lacking, stranded
 from kvorum.cluster.qdevice import status
 from kvorum.cluster.quorum import Device, Shape, Voter
-from kvorum.cluster.votes import borrowed_votes
-from kvorum.cluster.votes.borrowed_votes import Action, decide, lacking, stranded
 from kvorum.core.errors import Conflict
-from kvorum.problems.checks import qdevice
+from kvorum.monitoring.problems.checks import qdevice
 
 
 def shape(present: int, nodes: int = 2) -> Shape:

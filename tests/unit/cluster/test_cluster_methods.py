@@ -11,6 +11,7 @@ from memory_store import MemoryStore
 from stand_ins import Everything
 
 import kvorum
+from kvorum.api.declaration import Context, Identity, NoParameters, Services
 from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.config.sync import CorosyncConfiguration
 from kvorum.cluster.join.create_join import Cluster
@@ -18,9 +19,8 @@ from kvorum.cluster.methods import admitting, corosync_conf, information, withdr
 from kvorum.cluster.methods.models import AddNode, JoinInfoOf, NoCluster, OneNode
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode, Running
-from kvorum.interface import Context, Identity, NoParameters, Services
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import Configuration, ConfiguredNode, Running
 
 N1 = Member(name="n1", nodeid=1, address="10.0.0.1", online=True)
 

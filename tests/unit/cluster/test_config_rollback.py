@@ -17,8 +17,8 @@ from kvorum.cluster.config.rollback import (
     decide,
     prepare_rollback,
 )
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 
 def cluster(*votes: int) -> Configuration:

@@ -14,6 +14,7 @@ from driven_clock import elapse
 from memory_store import MemoryStore
 from stand_ins import Everything, Lines
 
+from kvorum.api.declaration import Context, Identity, Peers, Services
 from kvorum.cluster.config import catch_up as config_catch_up
 from kvorum.cluster.config import local_corosync
 from kvorum.cluster.config import sync as config_sync
@@ -35,11 +36,10 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, Unreachable
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import until
-from kvorum.corosync import Configuration, ConfiguredNode, CorosyncBusy, CorosyncGone, Running
-from kvorum.corosync.configuration import new_cluster
-from kvorum.interface import Context, Identity, Peers, Services
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import Configuration, ConfiguredNode, CorosyncBusy, CorosyncGone, Running
+from kvorum.store.corosync.configuration import new_cluster
 from kvorum.store.fuse.corosync_conf import REFUSED
 
 N1, N2 = Member("n1", 1, "10.0.0.1", True), Member("n2", 2, "10.0.0.2", True, 1)

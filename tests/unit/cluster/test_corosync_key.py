@@ -11,14 +11,14 @@ from pathlib import Path
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import Peers
+from kvorum.cluster.corosync_key import KEY, copy_key, renew_corosync_key
 from kvorum.cluster.host import Host
-from kvorum.cluster.keys.corosync_key import KEY, copy_key, renew_corosync_key
 from kvorum.core.errors import KvorumError, Unreachable
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode, judge
-from kvorum.corosync.configuration import new_cluster
-from kvorum.interface import Peers
 from kvorum.store import Store
+from kvorum.store.corosync import Configuration, ConfiguredNode, judge
+from kvorum.store.corosync.configuration import new_cluster
 
 
 class Nodes(Peers):

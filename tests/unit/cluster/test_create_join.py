@@ -29,12 +29,12 @@ from kvorum.cluster.rename.steps import Renaming
 from kvorum.cluster.saga import SequenceFailed, Unfinished
 from kvorum.core.errors import Conflict, Unreachable
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.passwords import password_of, put_password
 from kvorum.store import Delete, Edit, Member, Membership
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 TEXT = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
 HERE = (Member(name="n1", nodeid=1, address="10.0.0.1", online=True),)

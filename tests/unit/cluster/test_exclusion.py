@@ -6,12 +6,12 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.cluster import status
-from kvorum.cluster.votes import exclusion
+from kvorum.cluster.status import exclusion
+from kvorum.cluster.status import reading as status
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode, CorosyncGone
-from kvorum.corosync.configuration import new_cluster
+from kvorum.store.corosync import Configuration, ConfiguredNode, CorosyncGone
+from kvorum.store.corosync.configuration import new_cluster
 
 CONF = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "198.18.10.1", 1: "fd00::1"}))
 

@@ -6,9 +6,9 @@ import pytest
 from msgspec.structs import replace
 from patient_loop import fast_forward
 
+from kvorum.api.declaration import Context
 from kvorum.cluster.methods import votes
 from kvorum.cluster.methods.models import Expected
-from kvorum.interface import Context
 from kvorum.store import Member
 
 

@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from patient_loop import fast_forward
 from stand_ins import Everything, Lines
 
+from kvorum.api.declaration import Context, Identity, Services
 from kvorum.cluster.methods import adoption, votes
 from kvorum.cluster.methods.models import Expected
 from kvorum.core.errors import DeadlineExceeded
-from kvorum.interface import Context, Identity, Services
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.records import primary
 from kvorum.replication.records.freshness import Mark, mark_path

@@ -17,7 +17,7 @@ from kvorum.cluster.join.guest_import import (
     with_storages,
 )
 from kvorum.cluster.methods.admitting import _import_operations
-from kvorum.guests import checks, firewall, waivers
+from kvorum.guests.model import checks, firewall, waivers
 
 LOCAL = "dir: local\n\tpath /var/lib/vz\n\tcontent images\n"
 OWN = LOCAL + "\ndir: fast\n\tpath /mnt/fast\n\tcontent images\n"

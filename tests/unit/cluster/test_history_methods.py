@@ -6,10 +6,10 @@ import pytest
 from memory_store import MemoryStore
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity, RootOnly, Services, declared
 from kvorum.cluster.methods import history
 from kvorum.cluster.methods.history import HistoryOf, OneRevision, Restored, store_path
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError, PermissionDenied
-from kvorum.interface import Context, Identity, RootOnly, Services, declared
 from kvorum.store import ClusterLog, Delete, Membership
 
 PATH = "storage.cfg"

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from memory_store import MemoryStore
 
-from kvorum.access import read_users
+from kvorum.api.access import read_users
+from kvorum.api.tasks.scheduler import GUARDS
 from kvorum.backup.jobs import owners
 from kvorum.cluster.join import jobs_and_pools
-from kvorum.firewall import joining, stored
-from kvorum.firewall.model import CLUSTER_FILE
+from kvorum.network.firewall import joining, stored
+from kvorum.network.firewall.model import CLUSTER_FILE
 from kvorum.store import Edit, edit_files
-from kvorum.tasks.scheduler import GUARDS
 
 OWN = {
     "jobs.cfg": "vzdump: nightly\n\tall 1\n\texclude 102\n\tschedule 21:00\n\nvzdump: web\n\tpool web\n\n"

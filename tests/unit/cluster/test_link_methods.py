@@ -7,14 +7,14 @@ from collections.abc import Mapping
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import Context, Identity, Peers, Services
 from kvorum.cluster.links.changer import ADDRESSES, CHECK, Relinker
 from kvorum.cluster.methods.link_changes import Addition, LinkRemoval, Move, add_link, remove_link, set_link
 from kvorum.cluster.methods.models import NoCluster
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError, Unreachable
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.interface import Context, Identity, Peers, Services
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 TWO = (
     new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1", 1: "10.1.0.1"}))

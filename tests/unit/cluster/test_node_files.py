@@ -11,7 +11,8 @@ from memory_store import MemoryStore
 from msgspec.structs import replace
 from stand_ins import Everything
 
-from kvorum.access import Keys
+from kvorum.api.access import Keys
+from kvorum.api.declaration import Context, Identity, Services
 from kvorum.cluster.join.create_join import Cluster, cluster_on
 from kvorum.cluster.keys import certificates, node_files
 from kvorum.cluster.keys.certificates import (
@@ -27,7 +28,6 @@ from kvorum.cluster.methods import page_certificates
 from kvorum.cluster.service import renew
 from kvorum.core.errors import NoQuorum
 from kvorum.core.paths import Paths
-from kvorum.interface import Context, Identity, Services
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Member, Membership
 

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import Context
 from kvorum.cluster.keys.certificates import NODE_DAYS, RENEW_DAYS, Pair, make_authority, make_node
 from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
 from kvorum.cluster.keys.page_certificate import (
@@ -18,7 +19,6 @@ from kvorum.cluster.keys.page_certificate import (
 from kvorum.cluster.methods import page_certificates
 from kvorum.cluster.methods.models import OneNode
 from kvorum.core.paths import Paths
-from kvorum.interface import Context
 from kvorum.server.certificates import Certificates
 from kvorum.store import Delete
 

@@ -11,11 +11,11 @@ from kvorum.cluster import planned
 from kvorum.cluster.qdevice import vote
 from kvorum.cluster.quorum import Device, Shape
 from kvorum.core.problems import Object, Problem, Severity
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
 from kvorum.notifications import outages
 from kvorum.store import absences, edit_files
 from kvorum.store.absences import Absence, Kind
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 DEVICE = "quorum {\n  device {\n    model: net\n    votes: 1\n    net {\n      host: 192.0.2.9\n    }\n  }\n"
 NO_QUORUM = "no quorum: 1 of 2 votes are here (n1), 2 are needed"

@@ -7,6 +7,7 @@ import datetime
 import pytest
 from driven_clock import hurry
 
+from kvorum.api.declaration import Context, NoParameters
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import render, result_warnings
 from kvorum.cli.table import Table
@@ -15,7 +16,6 @@ from kvorum.cluster.keys.certificates import Pair
 from kvorum.cluster.keys.node_files import ensure_node_files, new_node_certificate
 from kvorum.cluster.methods.keys import renew
 from kvorum.core.paths import Paths
-from kvorum.interface import Context, NoParameters
 from kvorum.store import Write
 
 ADDRESSES = ["10.0.0.1", "2001:db8::1"]

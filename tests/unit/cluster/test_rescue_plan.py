@@ -7,10 +7,10 @@ from unittest.mock import AsyncMock
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.cluster import borrowed_votes
+from kvorum.cluster.borrowed_votes import Action, decide, lacking, stranded
 from kvorum.cluster.qdevice import status
 from kvorum.cluster.quorum import Device, Rules, Shape, Voter
-from kvorum.cluster.votes import borrowed_votes
-from kvorum.cluster.votes.borrowed_votes import Action, decide, lacking, stranded
 from kvorum.cluster.votes.rescue_plan import plan_rescue
 from kvorum.core.errors import Conflict
 from kvorum.store import Member, Membership

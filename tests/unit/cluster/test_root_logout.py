@@ -8,16 +8,16 @@ import pytest
 from built import daemon_in
 from memory_store import MemoryStore
 
-from kvorum.access import AccessAuthority, Authentication, Keys, sessions
+from kvorum.api.access import AccessAuthority, Authentication, Keys, sessions
 from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import Cluster, join
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.steps import leave
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
 from kvorum.server import build
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 ROOT = "root@pam"
 CONFIG = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text

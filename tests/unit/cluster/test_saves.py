@@ -9,17 +9,17 @@ from pathlib import Path
 import pytest
 from declared_files import cleaned, renamed
 
-from kvorum.access import edits
-from kvorum.access.files.domains_cfg import RealmConfig
-from kvorum.access.files.secrets_cfg import Shadow, TokenSecrets
-from kvorum.access.files.user_cfg import UserConfig
+from kvorum.api.access import edits
+from kvorum.api.access.files.domains_cfg import RealmConfig
+from kvorum.api.access.files.secrets_cfg import Shadow, TokenSecrets
+from kvorum.api.access.files.user_cfg import UserConfig
 from kvorum.core import plain_text
 from kvorum.core.host_files import HostFiles
 from kvorum.core.options_file import OptionsFile
-from kvorum.corosync import Configuration
-from kvorum.network.config import change
-from kvorum.network.interfaces import Interfaces
+from kvorum.host_network.config import change
+from kvorum.host_network.interfaces import Interfaces
 from kvorum.storage import StorageConfig
+from kvorum.store.corosync import Configuration
 
 SECTIONS = (
     b"\xef\xbb\xbf# B\xfcro \xe2\x80\xa8 here \r\n\n \t \n"

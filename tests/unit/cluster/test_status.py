@@ -11,7 +11,9 @@ import pytest
 
 from kvorum import __version__
 from kvorum.cluster.quorum import Device, Shape, StoreAccess, Voter
-from kvorum.cluster.status import (
+from kvorum.cluster.status import counted
+from kvorum.cluster.status.links import LinkStats
+from kvorum.cluster.status.reading import (
     ClusterView,
     StatusNode,
     _device,
@@ -22,11 +24,9 @@ from kvorum.cluster.status import (
     refused_edits,
     status_block,
 )
-from kvorum.cluster.watch import counted
-from kvorum.cluster.watch.links import LinkStats
 from kvorum.core.features import Advertised, render_version_file
-from kvorum.corosync import Flag, RingId
-from kvorum.corosync.votequorum import NodeState, VoteInfo
+from kvorum.store.corosync import Flag, RingId
+from kvorum.store.corosync.votequorum import NodeState, VoteInfo
 
 
 def view(flags: Flag = Flag.QUORATE, *, total: int = 2, device: str = "") -> ClusterView:
@@ -112,14 +112,22 @@ def test_the_command_imports_nothing_slow(tmp_path: Path) -> None:
     (tmp_path / "pve").mkdir()
     (tmp_path / "pve/corosync.conf").write_text("totem {\n  config_version: 3\n}\n")
     code = (
-        "import sys, kvorum.cli.main; from kvorum.cluster.status import Path, Paths, manual_edit_advice; "
+        "import sys, kvorum.cli.main; "
+        "from kvorum.cluster.status.reading import Path, Paths, manual_edit_advice; "
         f"manual_edit_advice(Paths.under(Path('{tmp_path}')), 3); print(*sys.modules)"
     )
     done = subprocess.run(
         [sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=60
     )
     loaded = set(done.stdout.split())
-    assert not loaded & {"asyncio", "cryptography", "aiohttp", "pydantic", "cffi", "kvorum.corosync.document"}
+    assert not loaded & {
+        "asyncio",
+        "cryptography",
+        "aiohttp",
+        "pydantic",
+        "cffi",
+        "kvorum.store.corosync.document",
+    }
     assert not loaded & {"dataclasses", "msgspec", "kvorum.store"}
 
 

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 from built import substitute
 
-from kvorum.access.throttle import Throttle
+from kvorum.api.access.throttle import Throttle
+from kvorum.api.declaration import Context, Identity, NoParameters
 from kvorum.cluster.join.guest_import import GuestImport
 from kvorum.cluster.join.join_token import FILE, Tokens, parse_token
 from kvorum.cluster.methods import tokens
@@ -13,9 +14,8 @@ from kvorum.cluster.methods.admitting import add_node
 from kvorum.cluster.methods.models import AddNode
 from kvorum.cluster.methods.tokens import Admit, Make, Revoke, Secret, Withdraw
 from kvorum.core.errors import AuthenticationError, Conflict
-from kvorum.corosync import Configuration
-from kvorum.interface import Context, Identity, NoParameters
 from kvorum.store import Delete
+from kvorum.store.corosync import Configuration
 
 
 def configuration(ctx: Context) -> Configuration:

@@ -10,9 +10,9 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from memory_store import MemoryStore
 
+from kvorum.cluster.admission import HostFacts, join_refusals
 from kvorum.cluster.host import Host
 from kvorum.cluster.join import create_join
-from kvorum.cluster.join.admission import HostFacts, join_refusals
 from kvorum.cluster.join.create_join import RENUMBER, Cluster, Joining, cluster_on, join, recover
 from kvorum.cluster.join.guest_import import brought_rules
 from kvorum.cluster.join.vmid_remap import Renumbering, carry_out, draft, free_ids, own_guests

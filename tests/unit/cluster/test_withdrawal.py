@@ -11,8 +11,8 @@ import pytest
 
 from kvorum.cluster.join.withdrawal import MAX_QUEUED_S, RETRY_FOR_S, Withdrawal, Withdrawals
 from kvorum.core.errors import AuthenticationError, Unreachable
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 TEXT = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})).text
 NOTES = {"host": "10.0.0.1", "fingerprint": "AB", "secret": "cd", "configuration": TEXT}

@@ -12,9 +12,10 @@ import pytest
 
 import kvorum
 
+SOURCE = Path(kvorum.__file__).parent
 PACKAGES = [
-    file.parent.name
-    for file in Path(kvorum.__file__).parent.glob("*/__init__.py")
+    ".".join(file.parent.relative_to(SOURCE).parts)
+    for file in SOURCE.rglob("__init__.py")
     if "kvorum.core.first_use" in file.read_text()
 ]
 

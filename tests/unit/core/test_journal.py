@@ -13,7 +13,7 @@ from kvorum.core.journal import JournalFormatter
 @pytest.mark.parametrize(
     ("name", "level", "line"),
     [
-        ("kvorum.operations.service", logging.INFO, "<6>VM 100: ended"),
+        ("kvorum.guests.operations.service", logging.INFO, "<6>VM 100: ended"),
         ("__main__", logging.WARNING, "<4>VM 100: ended"),
         ("aiohttp.server", logging.ERROR, "<3>aiohttp.server: VM 100: ended"),
         ("kvorum", logging.DEBUG, "<7>kvorum: VM 100: ended"),

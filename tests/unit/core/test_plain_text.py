@@ -8,7 +8,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.access.files.user_cfg import UserConfig
+from kvorum.api.access.files.user_cfg import UserConfig
 from kvorum.core import plain_text
 from kvorum.core.errors import ParameterError
 from kvorum.core.options_file import OptionsFile

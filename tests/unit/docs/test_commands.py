@@ -64,7 +64,7 @@ def _try(program: str, words: list[str]) -> None:
                 raise UsageFailure(f"no such path for '{words[0]}': {words[1]}")
             parse_options(resolved[0], words[2:])
     elif program == "kvorum" and words:
-        command: click.Command | None = importlib.import_module("kvorum.lab.main").main
+        command: click.Command | None = importlib.import_module("kvorum.cli.kvorum").main
         while command is not None:
             context = click.Context(command, info_name=program, **command.context_settings)
             _, words, _ = command.make_parser(context).parse_args(list(words))

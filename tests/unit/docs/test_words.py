@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from manual import CURRENT_PAGES, ROOT
 
-from kvorum.guests.snapshot_tree import point_note
+from kvorum.guests.model.snapshot_tree import point_note
 
 _RETIRED = re.compile(
     r"\b(?:restore points?|last states?|twins?(?!:)|(?:kept|second|last|known|recent) cop(?:y|ies)"
@@ -23,7 +23,7 @@ _RETIRED = re.compile(
 _COMMENT = re.compile(r"/\*.*?\*/|^ *//.*?$", re.M | re.S)
 MANUAL = [page for page in CURRENT_PAGES if page.name != "CONTRIBUTING.md" and page.parent.name != "design"]
 DICTIONARIES = [file for file in (ROOT / "ui/src/i18n").glob("*.ts") if not file.name.endswith(".test.ts")]
-REFERENCE = [ROOT / "src/kvorum/interface/openapi.json", ROOT / "src/kvorum/cli/commands.json"]
+REFERENCE = [ROOT / "src/kvorum/api/declaration/openapi.json", ROOT / "src/kvorum/cli/commands.json"]
 """These have the docstrings that users read."""
 SOURCES = sorted((ROOT / "src/kvorum").rglob("*.py"))
 _STORED = point_note("", expires=False).partition(" of ")[0]

@@ -11,13 +11,13 @@ from dataclasses import replace
 import pytest
 
 from kvorum.core.findings import Finding
+from kvorum.guests.placement.affinity import NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.guests.placement.board import Scheduler
+from kvorum.guests.placement.model import Usage
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.model import ManagerStatus, Node, Request, Resource, Result, State, Status
 from kvorum.ha.outlook.admission import Cause, admission, outlook
-from kvorum.placement.affinity import NodeAffinity, ResourceAffinity, Rule, compile_rules
-from kvorum.placement.board import Scheduler
-from kvorum.placement.model import Usage
 
 GIB = 1 << 30
 

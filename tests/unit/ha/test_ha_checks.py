@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.corosync import Configuration
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.outlook.late_qdevice import late_qdevice_warnings
+from kvorum.store.corosync import Configuration
 
 CONFIGURATION = """
 totem {{

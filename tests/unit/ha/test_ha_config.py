@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from kvorum.core.errors import KvorumError
+from kvorum.guests.placement.affinity import Group, NodeAffinity, ResourceAffinity
 from kvorum.ha.model import Request, Resource
 from kvorum.ha.settings.config import GROUPS, RESOURCES, RULES, HaFile, groups, resources, rules
-from kvorum.placement.affinity import Group, NodeAffinity, ResourceAffinity
 
 WRITTEN = """\
 # our machines

@@ -16,6 +16,7 @@ from cryptography.hazmat.primitives.ciphers.aead import AESGCM
 from ha_node import World, until
 from ha_node import world as world
 
+from kvorum.api.declaration import NoParameters
 from kvorum.cluster.methods.keys import renew
 from kvorum.core.errors import NoQuorum
 from kvorum.ha.daemons import (
@@ -27,7 +28,6 @@ from kvorum.ha.daemons.cluster import Cluster
 from kvorum.ha.daemons.lrm import Lrm
 from kvorum.ha.fencing.ballots import Ballot
 from kvorum.ha.fencing.heartbeat import Incarnation
-from kvorum.interface import NoParameters
 from kvorum.store import Delete, Store, Write
 
 Patch = pytest.MonkeyPatch

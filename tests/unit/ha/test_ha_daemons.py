@@ -20,6 +20,7 @@ from ha_node import FAST, World, cancelled_at_the_end, until
 from ha_node import world as world
 from msgspec import structs
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.reconciler import TICK_S, running
@@ -47,11 +48,10 @@ from kvorum.ha.fencing.lease import Lease
 from kvorum.ha.manager import status_file
 from kvorum.ha.manager.orders import ArmOrder, MaintenanceOrder, ResourceOrder
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, State, Status, Stop
+from kvorum.ha.problems import reset_problems, watchdog_problems
 from kvorum.ha.settings.changes import queue_order, read_status
 from kvorum.ha.status import reports
-from kvorum.ha.status.problems import reset_problems, watchdog_problems
 from kvorum.ha.status.reports import lrm_reports
-from kvorum.interface import TaskLog
 from kvorum.replication.records import announcement
 from kvorum.store import Delete, Expect, Operation, Store
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from memory_store import MemoryStore
 
-from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
+from kvorum.guests.model.status.statistics import KEY, GuestRecord, encode_records
+from kvorum.guests.placement.model import Usage
 from kvorum.ha.daemons.facts import GuestFacts
-from kvorum.placement.model import Usage
 
 
 async def test_the_present_usage_of_a_guest_is_read_only_if_the_scheduler_needs_it() -> None:

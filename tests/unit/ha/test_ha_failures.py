@@ -10,7 +10,7 @@ from memory_store import MemoryStore
 
 from kvorum.core.error_codes import CodedText
 from kvorum.core.reconciler import running
-from kvorum.guests.status.statistics import KEY, GuestRecord, encode_records
+from kvorum.guests.model.status.statistics import KEY, GuestRecord, encode_records
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.manager.sentences import cause, sentence
 from kvorum.ha.model import Event

@@ -13,6 +13,8 @@ from driven_clock import hurry
 from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError
+from kvorum.devtools.lab import fence_lab
+from kvorum.devtools.lab import power_switch as lab_switch
 from kvorum.ha.daemons import fence_agents
 from kvorum.ha.daemons.power_switch import PowerSwitch
 from kvorum.ha.fencing.fence_devices import (
@@ -26,8 +28,6 @@ from kvorum.ha.fencing.fence_devices import (
 from kvorum.ha.manager.crm import Record
 from kvorum.ha.model import Event
 from kvorum.ha.settings.config import FENCING, HaFile, fence_devices, nodes_requiring_agent
-from kvorum.lab import fence_lab
-from kvorum.lab import power_switch as lab_switch
 
 Patch = pytest.MonkeyPatch
 

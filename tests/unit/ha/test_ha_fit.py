@@ -22,10 +22,16 @@ from fit_cluster import (
     offer,
 )
 
-from kvorum.guests.fit import Node as Target
-from kvorum.guests.fit import Offer, Verdict, Way
-from kvorum.guests.processor import Processor
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.fit import Node as Target
+from kvorum.guests.model.fit import Offer, Verdict, Way
+from kvorum.guests.model.processor import Processor
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.migration.request import Request, TargetFacts, problems
+from kvorum.guests.placement import offers
+from kvorum.guests.placement.affinity import Constraints
+from kvorum.guests.placement.board import Board, Prefer, Scheduler
+from kvorum.guests.placement.guest import Demands, Guest
+from kvorum.guests.placement.rules import judge
 from kvorum.ha.daemons import fit
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.manager.decisions import decide
@@ -34,14 +40,8 @@ from kvorum.ha.methods.checks import assess
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, State, Status
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings import changes
-from kvorum.network.links.filter import Filtering
-from kvorum.network.links.vlan import Bridge
-from kvorum.operations.migration.request import Request, TargetFacts, problems
-from kvorum.placement import offers
-from kvorum.placement.affinity import Constraints
-from kvorum.placement.board import Board, Prefer, Scheduler
-from kvorum.placement.guest import Demands, Guest
-from kvorum.placement.rules import judge
+from kvorum.host_network.links.filter import Filtering
+from kvorum.host_network.links.vlan import Bridge
 from kvorum.replication.records import announcement, contents
 
 

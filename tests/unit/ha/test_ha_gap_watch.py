@@ -14,9 +14,7 @@ from memory_store import MemoryStore
 from kvorum.cluster.qdevice import vote
 from kvorum.core import clock
 from kvorum.core.reconciler import running
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.registry import config_path
 from kvorum.ha import closing
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.model import Mode
@@ -27,6 +25,8 @@ from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, encode
 from kvorum.replication.records.freshness import Freshness
 from kvorum.replication.records.reports import Report, SyncState
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 DEVICE = "quorum {\n  device {\n    model: net\n    votes: 1\n    net {\n      host: 192.0.2.9\n    }\n  }\n"
 RESET = "If n2 fails, HA can't start guests, because the other nodes have no majority. n1 is reset"

@@ -20,6 +20,7 @@ from unittest.mock import Mock
 import pytest
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.systemd.descriptors import DescriptorStore
 from kvorum.ha.daemons import (
     early_feeding,
     measurements,
@@ -34,7 +35,6 @@ from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.daemons.watchdog_devices import Devices
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.fencing.watchdogs import SOFTDOG
-from kvorum.systemd.descriptors import DescriptorStore
 
 Patch = pytest.MonkeyPatch
 

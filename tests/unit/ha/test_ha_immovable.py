@@ -6,15 +6,15 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.guests.placement.affinity import ResourceAffinity, Rule, compile_rules
+from kvorum.guests.placement.model import Fit
 from kvorum.ha.agent import Action, Agent, Leaving, Policy, finish, leave, may_end, plan
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.manager.status_file import parse_status, render_status
 from kvorum.ha.model import MOVE_ATTEMPTS, ManagerStatus, Mode, Node, NodeState, Resource, State, Status
-from kvorum.ha.status import overview
+from kvorum.ha.outlook import overview
 from kvorum.ha.status.reports import CrmReport, FailedJob, LrmReport, with_useful_retries
-from kvorum.placement.affinity import ResourceAffinity, Rule, compile_rules
-from kvorum.placement.model import Fit
 
 NODES = ("n1", "n2", "n3")
 STUCK, FREE = "vm:100", "vm:101"

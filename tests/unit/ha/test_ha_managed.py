@@ -17,21 +17,21 @@ from memory_store import MemoryStore
 from skips import needs_qemu
 from stand_ins import Everything, Lines
 
+from kvorum.api.declaration import Context, Identity
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.parameters import GuestPath
+from kvorum.guests.operations.vm.methods import clone, configuration, snapshots, status
+from kvorum.guests.operations.vm.methods.settings import ConfigParameters
 from kvorum.ha import model
+from kvorum.ha.daemons.followers import Followers
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.orders import parse_order
 from kvorum.ha.manager.round import Facts
 from kvorum.ha.manager.status_file import render_status
-from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.status.reports import CRM, CrmReport, encode
-from kvorum.interface import Context, Identity
-from kvorum.operations.parameters import GuestPath
-from kvorum.operations.vm.methods import clone, configuration, snapshots, status
-from kvorum.operations.vm.methods.settings import ConfigParameters
 from kvorum.store import Member, Membership
 
 Action = Literal["start", "stop", "shutdown", "migrate"]

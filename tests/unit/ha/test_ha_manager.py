@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import pytest
 
+from kvorum.guests.placement.affinity import NodeAffinity, compile_rules
 from kvorum.ha.agent import Agent, plan
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.orders import OffOrder, ResourceOrder
@@ -21,7 +22,6 @@ from kvorum.ha.model import (
     Status,
     Stop,
 )
-from kvorum.placement.affinity import NodeAffinity, compile_rules
 
 
 def test_a_guest_whose_move_ended_before_its_node_died_belongs_to_the_target() -> None:

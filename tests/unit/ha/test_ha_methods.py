@@ -16,20 +16,20 @@ from memory_store import MemoryStore
 from msgspec.structs import replace
 from stand_ins import Everything
 
+from kvorum.api.declaration import Caller, Identity, Match, NoAudit, NoTasks, Router
+from kvorum.api.tasks import TaskRecord
+from kvorum.api.tasks.cluster_tasks import KEY as TASKS
+from kvorum.api.tasks.record import row as task_row
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.ids import Upid
-from kvorum.guests.registry import config_path
-from kvorum.guests.status.statistics import KEY as GUESTS_TOLD
-from kvorum.guests.status.statistics import GuestRecord, encode_records
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.status.statistics import KEY as GUESTS_TOLD
+from kvorum.guests.model.status.statistics import GuestRecord, encode_records
 from kvorum.ha.model import Mode
 from kvorum.ha.status.reports import CRM, LRM, CrmReport, LrmReport, WatchdogReport, encode
-from kvorum.interface import Caller, Identity, Match, NoAudit, NoTasks, Router
 from kvorum.replication.records import failover
 from kvorum.replication.records.record import Failover
 from kvorum.store import Member, Membership
-from kvorum.tasks import TaskRecord
-from kvorum.tasks.cluster_tasks import KEY as TASKS
-from kvorum.tasks.record import row as task_row
 
 STORAGES = """\
 dir: local

@@ -11,11 +11,11 @@ from memory_store import MemoryStore
 from stand_ins import Lines
 
 from kvorum.backup.vzdump.hold import Holds
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import config_path
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.operations.migration import source
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration import source
 from kvorum.replication.jobs.runner import Runner
 from kvorum.server import ha_guests
 from kvorum.server.ha_guests import NodeGuests

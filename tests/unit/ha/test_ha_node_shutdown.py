@@ -8,11 +8,11 @@ from unittest.mock import Mock
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.guests.registry import config_path
+from kvorum.guests.lifecycle.ordered import WORKERS
+from kvorum.guests.model.registry import config_path
 from kvorum.ha.closing import Closing
 from kvorum.ha.daemons import node_shutdown
 from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.lifecycle.ordered import WORKERS
 from kvorum.store import Member, Membership
 
 

@@ -12,7 +12,7 @@ import msgspec
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.guests.status import checks
+from kvorum.guests.model.status import checks
 from kvorum.ha.status import notices
 from kvorum.notifications import Event, wording
 from kvorum.notifications.conditions import Conditions

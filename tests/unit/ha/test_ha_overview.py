@@ -8,11 +8,11 @@ from dataclasses import replace
 import pytest
 
 from kvorum.core.findings import Finding
-from kvorum.guests.config.values import Startup
+from kvorum.guests.model.config.values import Startup
 from kvorum.ha.manager.waits import Cause, Wait
 from kvorum.ha.model import Disarm, ManagerStatus, Mode, Request, Resource, State, Status
+from kvorum.ha.outlook.overview import Facts, Row, overview, shown_state
 from kvorum.ha.start_queue import StartQueue, advance
-from kvorum.ha.status.overview import Facts, Row, overview, shown_state
 from kvorum.ha.status.reports import CrmReport, Lost, LrmReport, PauseReport
 
 AT = 1_700_000_000

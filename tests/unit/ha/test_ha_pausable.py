@@ -11,13 +11,13 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.container.running import RunningContainer
-from kvorum.container.volumes import devices
 from kvorum.core.paths import Paths
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Kind, Operation
+from kvorum.guests.container.running import RunningContainer
+from kvorum.guests.container.volumes import devices
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Kind, Operation
+from kvorum.guests.qemu.io_errors import IoError
 from kvorum.ha.status.reports import Outage
-from kvorum.qemu.io_errors import IoError
 from kvorum.server import ha_pausable
 from kvorum.server.ha_pausable import CannotPause, PausableGuests, ports
 from kvorum.storage import Storages

@@ -20,7 +20,7 @@ from ha_node import world as world
 
 from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.features import Advertised, NodeVersion, NodeVersions, own_advertised
-from kvorum.guests.gate import Kind, Operation, Origin
+from kvorum.guests.model.gate import Kind, Operation, Origin
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import guest_pause, taken, wire

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvorum.guests.placement.affinity import Constraints, NodeAffinity, ResourceAffinity, Rule, compile_rules
+from kvorum.guests.placement.board import Board, Prefer, Scheduler
+from kvorum.guests.placement.model import Usage
 from kvorum.ha.model import Node, Resource, State, Status
-from kvorum.placement.affinity import Constraints, NodeAffinity, ResourceAffinity, Rule, compile_rules
-from kvorum.placement.board import Board, Prefer, Scheduler
-from kvorum.placement.model import Usage
 
 GIB = 1 << 30
 

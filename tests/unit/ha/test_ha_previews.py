@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 from fit_cluster import LOCAL, NIC, SHARED, Cluster, offer
 
+from kvorum.api.declaration import Context, Identity, Services
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.ha.methods import previews
 from kvorum.ha.methods.previews import GuestChange, NewResource, Preview, StorageChange
 from kvorum.ha.status.reports import CRM, CrmReport, encode
-from kvorum.interface import Context, Identity, Services
 
 CARD = "net0=virtio,bridge=vmbr1"
 

@@ -11,16 +11,16 @@ from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
 from kvorum.core.problems import Object, Severity
+from kvorum.ha import problems
 from kvorum.ha.daemons import fence_agents, late_resets, lease_losses
 from kvorum.ha.daemons.cluster import Cluster
 from kvorum.ha.daemons.freezer import Onset, Pausable, Paused
 from kvorum.ha.fencing.ballots import Ballot
 from kvorum.ha.model import Mode
+from kvorum.ha.problems import fence_problems, reset_problems, watchdog_problems
 from kvorum.ha.settings.config import FENCING, RESOURCES
-from kvorum.ha.status import problems
-from kvorum.ha.status.problems import fence_problems, reset_problems, watchdog_problems
 from kvorum.ha.status.reports import LRM, LateReset, LrmReport, PauseReport, WatchdogReport, encode
-from kvorum.problems.notices import OWN_TYPE
+from kvorum.monitoring.problems.notices import OWN_TYPE
 from kvorum.store import Member, Membership
 
 SLOW = '{"reset": 10, "reason": "It is slow."}'

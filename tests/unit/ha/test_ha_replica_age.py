@@ -13,8 +13,7 @@ from kvorum.ha.daemons import records
 from kvorum.ha.daemons.facts import GuestFacts
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import Request, Resource
-from kvorum.ha.outlook import replica_age
-from kvorum.ha.settings import config
+from kvorum.ha.settings import config, replica_age
 from kvorum.ha.settings.config import RESOURCES, HaFile
 from kvorum.node import datacenter
 from kvorum.replication.records.freshness import Freshness

@@ -6,14 +6,14 @@ from collections.abc import Mapping
 
 import pytest
 
+from kvorum.guests.placement.affinity import Constraints, NodeAffinity, ResourceAffinity, compile_rules
+from kvorum.guests.placement.board import Scheduler
+from kvorum.guests.placement.model import Usage
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Decisions, Facts
 from kvorum.ha.manager.waits import Cause as Waits
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result, State, Status
 from kvorum.ha.outlook.admission import Cause, outlook
-from kvorum.placement.affinity import Constraints, NodeAffinity, ResourceAffinity, compile_rules
-from kvorum.placement.board import Scheduler
-from kvorum.placement.model import Usage
 
 NODES = ("n1", "n2", "n3")
 

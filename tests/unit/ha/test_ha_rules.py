@@ -4,8 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from kvorum.guests.placement.affinity import (
+    Group,
+    NodeAffinity,
+    ResourceAffinity,
+    Rule,
+    compile_rules,
+    group_rules,
+)
 from kvorum.ha.model import Resource
-from kvorum.placement.affinity import Group, NodeAffinity, ResourceAffinity, Rule, compile_rules, group_rules
 
 NODES = ("n1", "n2", "n3")
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from kvorum.guests.config.values import Startup
+from kvorum.guests.model.config.values import Startup
 from kvorum.ha.start_queue import PATIENCE_S, StartQueue, advance, started
 
 

@@ -12,7 +12,7 @@ from failover_records import with_failover
 from memory_store import MemoryStore
 
 from kvorum.core.errors import Conflict
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.vm_config import VmConfig
 from kvorum.ha.daemons.crm import Crm
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts, lost_snapshots, replica_used

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from kvorum.guests.placement.affinity import NodeAffinity, compile_rules
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Decisions, Facts
 from kvorum.ha.manager.waits import Cause, Wait
 from kvorum.ha.model import ManagerStatus, Mode, Node, NodeState, Resource, Result, State, Status
 from kvorum.ha.status.reports import CrmReport, Lost, encode, truncate_waiting
-from kvorum.placement.affinity import NodeAffinity, compile_rules
 from kvorum.store.api import VALUE_BYTES
 
 NOW = 1_000.0

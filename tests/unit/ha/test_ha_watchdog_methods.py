@@ -14,16 +14,16 @@ import pytest
 from memory_store import MemoryStore
 from stand_ins import Everything
 
-from kvorum.cluster.votes import current
+from kvorum.api.declaration import Caller, Identity, Match, NoAudit, Router, Services, Work
+from kvorum.cluster.status import current
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.daemons import measurements
 from kvorum.ha.daemons.measurements import Measurements
 from kvorum.ha.fencing.watchdogs import SOFTDOG, Driver
 from kvorum.ha.methods import watchdogs
 from kvorum.ha.model import Mode
 from kvorum.ha.status.reports import LRM, LrmReport, WatchdogReport, encode, lrm_reports
-from kvorum.interface import Caller, Identity, Match, NoAudit, Router, Services, Work
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.store import Member, Membership
 
 LIST, TEST = "/kvorum/nodes/n1/ha/watchdogs", "/kvorum/cluster/ha/watchdog-test"

@@ -8,11 +8,11 @@ from pathlib import Path
 import pytest
 from node_world import context
 
+from kvorum.api.declaration import Context
 from kvorum.cluster.keys.certificates import Pair, make_authority, make_node
 from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.paths import Paths
-from kvorum.interface import Context
 from kvorum.node.certificates import row
 from kvorum.node.methods import certificates
 from kvorum.node.methods.certificates import Removal, Upload

@@ -12,9 +12,9 @@ from built import services_in
 from node_world import context
 from pydantic import ValidationError
 
+from kvorum.api.declaration import NoParameters, read_json
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.guests.registry import config_path
-from kvorum.interface import NoParameters, read_json
+from kvorum.guests.model.registry import config_path
 from kvorum.node import wake
 from kvorum.node.datacenter import problems
 from kvorum.node.methods import datacenter, index, jobs, status

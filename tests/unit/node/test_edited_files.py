@@ -10,7 +10,7 @@ import asyncio
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.access.files.user_cfg import Grant, UserConfig
+from kvorum.api.access.files.user_cfg import Grant, UserConfig
 from kvorum.core.options_file import OptionsFile
 from kvorum.node import edited_files
 from kvorum.server.cluster_files import CLUSTER_FILES

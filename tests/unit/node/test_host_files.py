@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from node_world import context
 
+from kvorum.api.declaration import Context
 from kvorum.core import durable
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
 from kvorum.core.host_files import HostFiles
-from kvorum.interface import Context
 from kvorum.node.methods import files
 from kvorum.node.methods.files import Dns, Hosts, TimeZone
 from kvorum.node.methods.models import NodePath

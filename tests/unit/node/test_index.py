@@ -7,7 +7,7 @@ import pytest
 from memory_store import MemoryStore
 from node_world import Rights
 
-from kvorum.interface import Caller, Identity, NoAudit, NoTasks, Router, Services, plain
+from kvorum.api.declaration import Caller, Identity, NoAudit, NoTasks, Router, Services, plain
 from kvorum.node import record
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows

@@ -8,10 +8,10 @@ from ipaddress import ip_interface
 import pytest
 
 from kvorum.core.own_interfaces import ISOLATING_GROUP, VNET_GROUP
-from kvorum.network.host import Iptables
-from kvorum.network.kernel import Address, Link
-from kvorum.network.steps import Running
-from kvorum.network.vnets import config, model
+from kvorum.host_network.host import Iptables
+from kvorum.host_network.kernel import Address, Link
+from kvorum.host_network.steps import Running
+from kvorum.host_network.vnets import config, model
 from kvorum.node.iptables import unit
 from kvorum.node.iptables.chains import Chains, Packet
 from kvorum.node.iptables.needs import Forwarded, Uses, blocked

@@ -21,13 +21,7 @@ from known_api import shape_faults
 from memory_store import MemoryStore
 from stand_ins import Everything
 
-from kvorum.cluster.keys.node_files import ensure_node_files
-from kvorum.core.errors import KvorumError
-from kvorum.core.host_files import HostFiles
-from kvorum.core.paths import Paths
-from kvorum.guests.status.statistics import KEY as GUESTS
-from kvorum.guests.status.statistics import GuestRecord
-from kvorum.interface import (
+from kvorum.api.declaration import (
     AllOf,
     AnyOf,
     Caller,
@@ -44,13 +38,19 @@ from kvorum.interface import (
     success,
     to_json,
 )
+from kvorum.cluster.keys.node_files import ensure_node_files
+from kvorum.core.errors import KvorumError
+from kvorum.core.host_files import HostFiles
+from kvorum.core.paths import Paths
+from kvorum.guests.model.status.statistics import KEY as GUESTS
+from kvorum.guests.model.status.statistics import GuestRecord
 from kvorum.node.facts import Sampler
 
 KNOWN = {
     (entry["method"], entry["path"]): entry
     for entry in json.loads((Path(__file__).parent / "known_methods.json").read_text())
 }
-ROOMS = ("kvorum.node", "kvorum.ha", "kvorum.storage", "kvorum.cluster", "kvorum.tasks")
+ROOMS = ("kvorum.node", "kvorum.ha", "kvorum.storage", "kvorum.cluster", "kvorum.api.tasks")
 OURS = [m for m in all_methods() if m.handler.__module__.startswith(ROOMS) and (m.verb, m.path) in KNOWN]
 ELSEWHERE = {
     # Only the node in the path has this data, so it answers. In Proxmox VE, every node has the data.

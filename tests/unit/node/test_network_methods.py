@@ -10,9 +10,9 @@ import pytest
 from node_world import context
 from stand_ins import Lines
 
+from kvorum.api.declaration import Context, Identity, Page
 from kvorum.core.errors import Conflict, ParameterError
-from kvorum.interface import Context, Identity, Page
-from kvorum.network.apply import NetworkChange
+from kvorum.host_network.apply import NetworkChange
 from kvorum.node.methods import network
 from kvorum.node.methods.models import NodePath
 from kvorum.node.methods.network import (

@@ -14,12 +14,12 @@ from network_world import AUTO6, BRIDGE, BRIDGED, CARD, DHCP, ONE, PORT, STATIC,
 
 from kvorum.core import netlink
 from kvorum.core.problems import Object, Problem
-from kvorum.guests import registry
-from kvorum.network.config import KEEP_TAPS
-from kvorum.network.host import Iptables, NetworkHost
-from kvorum.network.interfaces import Interfaces
-from kvorum.network.kernel import Link, _with_vlans
-from kvorum.network.tools import Tools
+from kvorum.guests.model import registry
+from kvorum.host_network.config import KEEP_TAPS
+from kvorum.host_network.host import Iptables, NetworkHost
+from kvorum.host_network.interfaces import Interfaces
+from kvorum.host_network.kernel import Link, _with_vlans
+from kvorum.host_network.tools import Tools
 from kvorum.node.network_problems import CHECK, problems_of
 
 KEPT = BRIDGED + "".join(f"\t{key} {value}\n" for key, value in KEEP_TAPS.items())

@@ -9,8 +9,8 @@ from node_world import context
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.host_files import HostFiles
-from kvorum.network.interfaces import Interfaces
-from kvorum.network.sources import sourced
+from kvorum.host_network.interfaces import Interfaces
+from kvorum.host_network.sources import sourced
 from kvorum.node.methods import network
 from kvorum.node.methods.network import ChangedInterface, Interface, InterfacePath, NetworkFilter
 

@@ -8,8 +8,8 @@ import pytest
 from access_world import World
 from memory_store import MemoryStore
 
+from kvorum.api.declaration import Caller, Identity, NoAudit, Services, Work
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.interface import Caller, Identity, NoAudit, Services, Work
 from kvorum.node import realm_sync
 from kvorum.server.cluster_files import add_file_checks
 

@@ -10,8 +10,8 @@ import pytest
 from memory_store import MemoryStore
 from msgspec.structs import replace
 
-from kvorum.guests.status.statistics import KEY as GUESTS
-from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.model.status.statistics import KEY as GUESTS
+from kvorum.guests.model.status.statistics import GuestRecord
 from kvorum.ha.status.reports import CRM
 from kvorum.node import record
 from kvorum.node.record import NodeRecord

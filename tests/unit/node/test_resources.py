@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from memory_store import MemoryStore
 
-from kvorum.guests.registry import owners
+from kvorum.guests.model.registry import owners
 from kvorum.node.record import NodeRecord
 from kvorum.node.resources import Snapshot, next_id, node_rows, storage_rows
 from kvorum.storage.kinds.registry import entry_of

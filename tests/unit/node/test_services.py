@@ -6,13 +6,13 @@ import pytest
 from node_world import context
 from stand_ins import Lines
 
+from kvorum.api.declaration import Context
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Context
+from kvorum.core.systemd import SystemdError, Unit
 from kvorum.node.methods import services as methods
 from kvorum.node.methods.models import NodePath
 from kvorum.node.methods.services import ServicePath
 from kvorum.node.services import ServiceControl
-from kvorum.systemd import SystemdError, Unit
 
 
 class FakeSystemd:

@@ -9,6 +9,7 @@ import pytest
 
 from kvorum.cluster.join.join_token import JoinToken
 from kvorum.core.host_files import HostFiles
+from kvorum.monitoring.problems.checks import root_password
 from kvorum.node.setup import answers
 from kvorum.node.setup.facts import Disk, Facts, Group, Network, Pool, Storage
 from kvorum.node.setup.hosts import with_address
@@ -16,7 +17,6 @@ from kvorum.node.setup.plan import Step, plan
 from kvorum.node.setup.proposal import GIB, propose
 from kvorum.node.setup.storage import SetupError, choose, placement
 from kvorum.node.setup.survey import disks_of, groups_of
-from kvorum.problems.checks import root_password
 
 SYSTEM = Disk("sda", 500 * GIB, serial="SYS", uses=["partitions", "EFI", "mounted"])
 EMPTY, SECOND = Disk("sdb", 900 * GIB, "Example SSD", "S1"), Disk("sdc", 800 * GIB, wwn="0x5002")

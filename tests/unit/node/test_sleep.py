@@ -11,8 +11,8 @@ from msgspec import structs
 
 from kvorum.cluster.quorum import Device, Shape, Voter
 from kvorum.core.errors import KvorumError
-from kvorum.network import kernel
-from kvorum.network.kernel import Address, Link
+from kvorum.host_network import kernel
+from kvorum.host_network.kernel import Address, Link
 from kvorum.node import node_config
 from kvorum.node.sleep import alarms, rules
 from kvorum.node.sleep.alarms import Alarms, Armed

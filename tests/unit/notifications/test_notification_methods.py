@@ -10,11 +10,11 @@ from generators.declarations import all_methods
 from memory_store import MemoryStore
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity, Services
+from kvorum.api.declaration.decode import Decoder
 from kvorum.backup.methods.vzdump import VzdumpParameters
 from kvorum.backup.vzdump.notice import Recipients
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-from kvorum.interface import Context, Identity, Services
-from kvorum.interface.decode import Decoder
 from kvorum.notifications import webhook
 from kvorum.notifications.methods import endpoints
 from kvorum.notifications.model import Notification

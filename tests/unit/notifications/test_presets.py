@@ -12,8 +12,8 @@ from mail_server import Mailbox, mail_server
 from memory_store import MemoryStore
 from stand_ins import Everything
 
+from kvorum.api.declaration import Context, Identity, Services
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Context, Identity, Services
 from kvorum.notifications import presets, webhook
 from kvorum.notifications.choosing import Question, answer
 from kvorum.notifications.configuration import Configuration

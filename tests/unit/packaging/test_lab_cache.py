@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from lab_tools import cloud_image
 
-from kvorum.lab import cache, rootfs
+from kvorum.devtools.lab import cache, rootfs
 
 HOLDER = """
 import sys
 from pathlib import Path
-from kvorum.lab import cache
+from kvorum.devtools.lab import cache
 print(cache.hold(Path(sys.argv[1])), flush=True)
 sys.stdin.read()
 """

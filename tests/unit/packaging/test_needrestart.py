@@ -7,8 +7,8 @@ from pathlib import Path
 
 from kvorum.cluster import host
 from kvorum.cluster.qdevice import local
-from kvorum.container.lxc.unit import SLICE
-from kvorum.qemu.host_resources import HOST_UNIT
+from kvorum.guests.container.lxc.unit import SLICE
+from kvorum.guests.qemu.host_resources import HOST_UNIT
 
 FILE = Path(__file__).parents[3] / "packaging/kvorum-needrestart.conf"
 JUDGE = """

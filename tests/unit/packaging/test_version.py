@@ -14,7 +14,7 @@ VERSION = tomllib.loads((REPOSITORY / "pyproject.toml").read_text())["project"][
 
 
 def test_the_daemons_and_the_api_s_description_name_the_packages_version() -> None:
-    described = json.loads((REPOSITORY / "src/kvorum/interface/openapi.json").read_text())
+    described = json.loads((REPOSITORY / "src/kvorum/api/declaration/openapi.json").read_text())
     assert (kvorum.__version__, described["info"]["version"]) == (VERSION, VERSION)
 
 

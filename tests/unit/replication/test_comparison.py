@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
-from kvorum.blocks.nbd import Extent
 from kvorum.core.errors import KvorumError
 from kvorum.replication.records.replica import Draft, Point, Replica, completed, detoured, undrafted
 from kvorum.replication.records.retention import Retention
 from kvorum.replication.transfer import comparison
 from kvorum.replication.transfer.comparison import Comparison, LocalSide, all_blocks
 from kvorum.replication.transfer.progress import Progress
+from kvorum.storage.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.storage.blocks.nbd import Extent
 
 
 class Disk:

@@ -5,7 +5,7 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.model.status.statistics import GuestRecord
 from kvorum.replication.records.config import Job
 from kvorum.replication.transfer import priority
 

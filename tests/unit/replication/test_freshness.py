@@ -6,8 +6,8 @@ import msgspec
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.guests.registry import config_path
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.vm_config import VmConfig
 from kvorum.replication.records import announcement, contents, failover, primary
 from kvorum.replication.records.age_limit import is_too_old
 from kvorum.replication.records.freshness import Freshness, Mark, Neglect, Unusable

@@ -6,8 +6,8 @@ from permits import ANYTHING
 
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Unreadable
-from kvorum.keep import rules
-from kvorum.keep.permit import NOTHING, NotPermitted, Thing
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import NOTHING, NotPermitted, Thing
 from kvorum.replication.records.index import LastState
 from kvorum.replication.records.indexes import Indexes, LastStateClaims, ReplicaClaims
 from kvorum.replication.records.replica import Point, Replica

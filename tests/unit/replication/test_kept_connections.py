@@ -8,9 +8,9 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum.blocks import storage_daemon
 from kvorum.core.guest_errors import GuestError
-from kvorum.qemu.transport import remote
+from kvorum.guests.qemu.transport import remote
+from kvorum.storage.blocks import storage_daemon
 
 
 async def test_a_run_that_is_stopped_while_its_broken_connection_closes_waits_for_that(tmp_path, monkeypatch):

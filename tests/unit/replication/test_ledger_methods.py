@@ -10,7 +10,7 @@ from pathlib import Path
 
 import kvorum
 
-ROUTES = Path(kvorum.__file__).parent / "interface/routes.txt"
+ROUTES = Path(kvorum.__file__).parent / "api/declaration/routes.txt"
 OPERATIONS = sorted(Path(__file__).parents[2].glob("shared/ledger_*.py"))
 
 WITHOUT_DATA = (

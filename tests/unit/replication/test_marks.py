@@ -8,9 +8,9 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.gate.kinds import Disks
-from kvorum.guests.registry import config_path
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.gate.kinds import Disks
+from kvorum.guests.model.registry import config_path
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.records.freshness_reader import read_mark
 

@@ -16,13 +16,13 @@ from built import services_in
 from driven_clock import elapse
 from memory_store import MemoryStore
 
-from kvorum.access import AccessAuthority
+from kvorum.api.access import AccessAuthority
+from kvorum.api.declaration import Context, Identity, NoParameters
 from kvorum.core import clock
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.features import NODE_RECORD_KEY
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import Registry
-from kvorum.interface import Context, Identity, NoParameters
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.registry import Registry
 from kvorum.notifications import Event
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs.notice import NOTIFY_AT_FAILURES

@@ -11,8 +11,8 @@ from memory_store import MemoryStore
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError, NoQuorum
-from kvorum.guests.registry import config_path
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.vm_config import VmConfig
 from kvorum.notifications import outages
 from kvorum.replication.jobs import notice, schedule
 from kvorum.replication.jobs.problems import NO_REPLICA_S, CatchUps, OutdatedReplicas, find_problems

@@ -14,10 +14,10 @@ from driven_clock import elapse
 from memory_store import MemoryStore
 from permits import ANYTHING
 
+from kvorum.api.declaration import Services
 from kvorum.core import clock
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.interface import Services
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Origin
 from kvorum.replication import service
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.records import announcement

@@ -343,7 +343,7 @@ async def test_a_task_runs_and_is_followed_from_any_node(cluster: "Cluster") -> 
     async with cluster.client.post(f"{cluster.n1.url}/api2/json/nodes/n2/work", headers=headers) as answer:
         upid = (await answer.json())["data"]
     assert upid.startswith("UPID:n2:")
-    from kvorum.tasks import TaskRunner
+    from kvorum.api.tasks import TaskRunner
 
     await cluster.n2.services.get(TaskRunner).wait(upid, 5)
     base = f"{cluster.n1.url}/api2/json/nodes/n2/tasks"

@@ -17,7 +17,7 @@ import pytest
 from server_fixtures import Cluster, cluster, page, ticket_key  # noqa: F401
 
 from kvorum.core import attach_messages, lxc_commands
-from kvorum.lifecycle.container_runner import ContainerRunner
+from kvorum.guests.lifecycle.container_runner import ContainerRunner
 
 CLIENT = """
 import sys

@@ -14,10 +14,10 @@ from generators.declarations import all_methods
 from memory_store import MemoryStore
 
 import kvorum
-from kvorum.access import AccessAuthority, Authentication, Keys
+from kvorum.api.access import AccessAuthority, Authentication, Keys
+from kvorum.api.declaration import Services
 from kvorum.backup.vzdump.defaults import DefaultsFile
-from kvorum.interface import Services
-from kvorum.metrics.collector import Collector
+from kvorum.monitoring.metrics.collector import Collector
 from kvorum.node.resource_rows import ResourceRows
 from kvorum.server.pveproxy import proxy_services
 

@@ -11,10 +11,10 @@ from memory_store import MemoryStore
 from kvorum.cluster.keys.certificates import Pair, make_node
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
 from kvorum.server.certificates import Certificates
 from kvorum.store import Delete, Member, Membership
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 N1, N2 = (Member(f"n{n}", n, f"10.0.0.{n}", True) for n in (1, 2))
 

@@ -11,19 +11,19 @@ from declared_files import renamed
 from memory_store import MemoryStore
 from method_world import World
 
+from kvorum.api.tasks import scheduler
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.removal import remove
 from kvorum.cluster.links.pending_change import PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress
 from kvorum.cluster.rename.transaction import rename
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.operations.vm.methods import configuration
+from kvorum.guests.operations.vm.methods import configuration
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Edit, Store
 from kvorum.store.cluster_files import ClusterFile, RemovedGuest, RemovedNode
-from kvorum.tasks import scheduler
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 N1, N2 = ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}), ConfiguredNode("n2", 2, 1, {0: "10.0.0.2"})
 CLUSTER = new_cluster("home", N1).with_node(N2)
@@ -255,5 +255,5 @@ async def test_code_that_writes_an_undeclared_file_fails_its_test(
     await scheduler.change_jobs(MemoryStore(), lambda file: file, who="root@pam")
     monkeypatch.setattr(scheduler, "FILE", "new.cfg")
     await scheduler.change_jobs(MemoryStore(), lambda file: file, who="root@pam")
-    assert undeclared_writes == ["kvorum.tasks.scheduler writes 'new.cfg'"]
+    assert undeclared_writes == ["kvorum.api.tasks.scheduler writes 'new.cfg'"]
     undeclared_writes.clear()

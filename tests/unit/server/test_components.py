@@ -12,25 +12,25 @@ from driven_clock import settle
 from fresh_process import modules_after, pvedaemon_modules
 from memory_store import MemoryStore
 
+from kvorum.api.tasks import scheduler
 from kvorum.backup.jobs import overdue
 from kvorum.backup.vzdump.hold import Holds
 from kvorum.cluster.keys.page_certificate import OWN
 from kvorum.cluster.links import pending_change
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import until
-from kvorum.firewall import model, stored
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.metrics import configuration
+from kvorum.monitoring.metrics import configuration
+from kvorum.network.firewall import model, stored
 from kvorum.replication.records import config, freshness, primary
-from kvorum.rolling import record
 from kvorum.server.activation import Components
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.server.components import COMPONENTS
 from kvorum.storage import Storages
-from kvorum.tasks import scheduler
+from kvorum.workflows.rolling_update import record
 
 FAILOVER = {"ha", "replication", "firewall"}
 TRIGGERS = {
@@ -174,9 +174,11 @@ def check_modules(modules: set[str], limit: int, unneeded: str) -> None:
 def test_an_empty_pvedaemon_loads_no_unused_feature(tmp_path: Path) -> None:
     modules = pvedaemon_modules(tmp_path, {"storage.cfg": f"dir: local\n\tpath {tmp_path}/vz\n"})
     unneeded = """
-        kvorum.selftest
-        kvorum.acme kvorum.metrics kvorum.rolling kvorum.firewall kvorum.backup.restore kvorum.node.setup
-        kvorum.replication.service kvorum.ha.daemons.agent kvorum.storage.kinds.esxi kvorum.access.directory
+        kvorum.workflows.selftest
+        kvorum.node.acme kvorum.monitoring.metrics kvorum.workflows.rolling_update
+        kvorum.network.firewall kvorum.backup.restore kvorum.node.setup
+        kvorum.replication.service kvorum.ha.daemons.agent kvorum.storage.kinds.esxi
+        kvorum.api.access.directory
     """
     check_modules(modules, 900, unneeded)
 

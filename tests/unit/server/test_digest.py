@@ -12,12 +12,12 @@ from built import services_in
 from generators.declarations import all_methods
 from memory_store import MemoryStore
 
-from kvorum.access import AccessAuthority
+from kvorum.api.access import AccessAuthority
+from kvorum.api.declaration import Context, Identity
 from kvorum.core.errors import Conflict
-from kvorum.interface import Context, Identity
-from kvorum.operations.vm.methods import configuration, reading
-from kvorum.operations.vm.methods.configuration import ConfigParameters
-from kvorum.operations.vm.methods.reading import ReadParameters
+from kvorum.guests.operations.vm.methods import configuration, reading
+from kvorum.guests.operations.vm.methods.configuration import ConfigParameters
+from kvorum.guests.operations.vm.methods.reading import ReadParameters
 from kvorum.storage.methods import storages as storage
 from kvorum.storage.methods.storages import StoragePath, UpdateParameters
 

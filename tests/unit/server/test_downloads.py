@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.tasks import TaskRunner
+from kvorum.api.tasks import TaskRunner
 
 if TYPE_CHECKING:
     from server_fixtures import Cluster

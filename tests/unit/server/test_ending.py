@@ -7,8 +7,8 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from kvorum.interface import TaskLog, Work
-from kvorum.tasks import TaskRunner
+from kvorum.api.declaration import TaskLog, Work
+from kvorum.api.tasks import TaskRunner
 
 if TYPE_CHECKING:
     from server_fixtures import Cluster

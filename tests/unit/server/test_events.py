@@ -9,13 +9,13 @@ import pytest
 from api_schema import event_faults
 from patient_loop import fast_forward
 
+from kvorum.api.declaration import TaskLog, Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.interface import TaskLog, Work
 from kvorum.server.events import endpoint
 from kvorum.server.events.ring import MAX_EVENTS
 from kvorum.store import viewers
-from kvorum.tasks import TaskRunner
 
 if TYPE_CHECKING:
     from server_fixtures import Cluster
@@ -154,7 +154,7 @@ async def test_a_listener_that_does_not_read_is_cut_off_with_a_notice(
 async def test_silence_is_broken_by_comments_and_an_expired_ticket_ends_the_stream(
     cluster: "Cluster", monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from kvorum.access import Authentication
+    from kvorum.api.access import Authentication
     from kvorum.core.errors import AuthenticationError
 
     async with listening(cluster) as stream:
@@ -422,8 +422,8 @@ async def test_a_user_hears_of_the_files_that_concern_that_users_guests(cluster:
 async def test_a_change_of_the_problems_or_of_the_qdevices_vote_is_sent(cluster: "Cluster") -> None:
     from kvorum.cluster.qdevice import vote
     from kvorum.core.problems import Object
-    from kvorum.problems import report
-    from kvorum.problems.runner import STORE_DOWN
+    from kvorum.monitoring.problems import report
+    from kvorum.monitoring.problems.runner import STORE_DOWN
 
     async with listening(cluster) as stream:
         await stream.until("hello")

@@ -6,10 +6,10 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.core.errors import KvorumError
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
 from kvorum.server.forward import NodeForwarder
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 TEXT = (
     new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1", 1: "10.1.0.1"}))

@@ -9,13 +9,13 @@ import pytest
 from memory_store import MemoryStore
 
 from kvorum.core.paths import Paths
+from kvorum.core.systemd.descriptors import DescriptorStore
 from kvorum.ha.daemons import leaving, watchdog_devices
 from kvorum.ha.daemons.early_feeding import EarlyFeeding
 from kvorum.ha.daemons.lrm import Lrm
 from kvorum.ha.daemons.watchdog import Watchdog
 from kvorum.ha.fencing.watchdogs import Driver
 from kvorum.server import ha_lrm
-from kvorum.systemd.descriptors import DescriptorStore
 
 
 @pytest.fixture

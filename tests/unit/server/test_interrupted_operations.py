@@ -21,10 +21,10 @@ from stand_ins import Lines
 
 from kvorum.core.intents import IntentLog
 from kvorum.core.recovery import Recovery, Urgency
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.leftovers import Leftovers
-from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.operations.leftovers import Leftovers
+from kvorum.guests.operations.snapshots.snapshots import Snapshots
 from kvorum.replication.records import failover
 from kvorum.server.build import Daemon
 

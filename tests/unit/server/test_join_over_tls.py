@@ -15,9 +15,9 @@ from kvorum.cluster.join.peer import INFORMATION, JournaledPeer, RemotePeer
 from kvorum.cluster.join.remote import RemoteNode
 from kvorum.cluster.keys.node_files import node_fingerprint
 from kvorum.core.errors import AuthenticationError, KvorumError
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
 from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 if TYPE_CHECKING:
     from server_fixtures import Cluster

@@ -29,19 +29,26 @@ from unit.server.test_mistyped_files import CONTAINER, SAMPLES, path_of
 from work_done import lines_run
 
 import kvorum
+from kvorum.api.declaration import Identity
+from kvorum.api.declaration.decode import MAX_CHARACTERS, Decoder, check_lengths
 from kvorum.core.errors import ParameterError, PermissionDenied
-from kvorum.guests.config import Document
-from kvorum.guests.configs import CLASSES
-from kvorum.interface import Identity
-from kvorum.interface.decode import MAX_CHARACTERS, Decoder, check_lengths
-from kvorum.operations.container.restore_plan import plan_of
-from kvorum.operations.parameters import WithSettings
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.model.config import Document
+from kvorum.guests.model.configs import CLASSES
+from kvorum.guests.operations.container.restore_plan import plan_of
+from kvorum.guests.operations.parameters import WithSettings
+from kvorum.guests.operations.restoring import RestoreOptions
 from kvorum.server.cluster_files import CLUSTER_FILES
 
 Cases = Iterator[tuple[str, Reader, list[Run]]]
 SOURCE = Path(kvorum.__file__).parent
-ONLY_ROOTS_TEXT = ("cli/", "lab/", "moving/", "node/disks/", "node/setup/", "node/updates/")
+ONLY_ROOTS_TEXT = (
+    "cli/",
+    "devtools/lab/",
+    "workflows/pve_import/",
+    "node/disks/",
+    "node/setup/",
+    "node/updates/",
+)
 """This code reads only what root, the kernel or the node's programs have written."""
 USES = "fullmatch|match|search|subn?|split|findall|finditer"
 VALUES = {family(key): value for key, (_, value) in samples().items()} | {

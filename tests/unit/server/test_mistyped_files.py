@@ -19,10 +19,14 @@ from built import daemon_in
 from generators.declarations import all_methods
 from memory_store import MemoryStore
 
-from kvorum.access.directory.settings import Directory
-from kvorum.access.files.domains_cfg import RealmConfig
-from kvorum.access.files.user_cfg import UserConfig
-from kvorum.acme import plugins as acme_plugins
+from kvorum.api.access.directory.settings import Directory
+from kvorum.api.access.files.domains_cfg import RealmConfig
+from kvorum.api.access.files.user_cfg import UserConfig
+from kvorum.api.declaration import Identity, plain
+from kvorum.api.declaration.file_entries import WHOLE_FILE
+from kvorum.api.declaration.result_schema import TROUBLE, result_schema
+from kvorum.api.tasks.schedule import enabled
+from kvorum.api.tasks.scheduler import jobs_of_type
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.vzdump.defaults import ignored_lines
 from kvorum.core import comments, property_string
@@ -30,29 +34,25 @@ from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.memo import TextMemo
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.sections import SectionFile
-from kvorum.firewall.parse import parse_cluster, parse_guest, parse_host
-from kvorum.guests.config import reading
-from kvorum.guests.config.document import Document
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.vm_config import VmConfig, cpu_models
+from kvorum.guests.model.config import reading
+from kvorum.guests.model.config.document import Document
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.vm_config import VmConfig, cpu_models
+from kvorum.guests.operations.vm.images import catalogue
+from kvorum.guests.vm.passthrough import mappings
 from kvorum.ha.settings import config as ha
-from kvorum.interface import Identity, plain
-from kvorum.interface.file_entries import WHOLE_FILE
-from kvorum.interface.result_schema import TROUBLE, result_schema
-from kvorum.metrics import configuration as metric_servers
-from kvorum.network.vnets import config as vnet_files
-from kvorum.network.vnets import forwards as vnet_forwards
-from kvorum.network.vnets import model as vnet_model
+from kvorum.host_network.vnets import config as vnet_files
+from kvorum.host_network.vnets import forwards as vnet_forwards
+from kvorum.host_network.vnets import model as vnet_model
+from kvorum.monitoring.metrics import configuration as metric_servers
+from kvorum.network.firewall.parse import parse_cluster, parse_guest, parse_host
+from kvorum.node.acme import plugins as acme_plugins
 from kvorum.notifications.configuration import Configuration
-from kvorum.operations.vm.images import catalogue
 from kvorum.replication.records.config import jobs
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage.config import StorageConfig
 from kvorum.store import Edit, Member, Membership, Store
 from kvorum.store.file_checks import FileChecks
-from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import jobs_of_type
-from kvorum.vm.passthrough import mappings
 
 SEED = int(os.environ.get("KVORUM_SEED", "37"))
 GUEST = "nodes/{node}/qemu-server/{vmid}.conf"

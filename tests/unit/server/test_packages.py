@@ -6,7 +6,7 @@ import pytest
 from generators.declarations import all_methods
 
 import kvorum
-from kvorum.interface import NodeOnly, Router
+from kvorum.api.declaration import NodeOnly, Router
 
 
 def test_every_method_of_every_package_can_be_routed_and_takes_its_path() -> None:

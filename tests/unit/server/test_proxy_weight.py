@@ -20,7 +20,7 @@ PROBE = r"""
 import asyncio, json, pickle, re, sys
 from kvorum.server import pveproxy
 from aiohttp import ClientSession, web
-from kvorum.interface import Router, Trait
+from kvorum.api.declaration import Router, Trait
 from kvorum.server.listen import on_unix_socket
 from memory_store import MemoryStore
 
@@ -101,5 +101,5 @@ def test_pveproxy_loads_few_modules(loaded: dict[str, list[str]], state: str, li
 
 def test_the_page_loads_nothing_that_only_pvedaemon_needs(loaded: dict[str, list[str]]) -> None:
     libraries = {"dbus_fast", "rrdtool", "markdown_it", "prometheus_client", "qemu.qmp", "cryptography.x509"}
-    own = {"kvorum.lifecycle.manager", "kvorum.store.protocol"}
+    own = {"kvorum.guests.lifecycle.manager", "kvorum.store.protocol"}
     assert not (libraries | own) & set(loaded["visited"])

@@ -7,7 +7,7 @@ import aiohttp
 import pytest
 from built import only_tasks_in_pvedaemon
 
-from kvorum.access import GeneratedPassword
+from kvorum.api.access import GeneratedPassword
 from kvorum.core.paths import Paths
 from kvorum.server import serve
 

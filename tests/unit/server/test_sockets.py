@@ -10,8 +10,8 @@ import pytest
 from aiohttp import WSMsgType, web
 from aiohttp.test_utils import RawTestServer
 
+from kvorum.api.declaration import WebSocket
 from kvorum.core.errors import KvorumError
-from kvorum.interface import WebSocket
 from kvorum.server.sockets import exchange, serve_websocket, websocket_response
 
 Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]

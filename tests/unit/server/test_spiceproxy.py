@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from patient_loop import fast_forward
 
-from kvorum.access import Authentication, SpiceTicket
+from kvorum.api.access import Authentication, SpiceTicket
 from kvorum.core.errors import KvorumError
 from kvorum.core.spice_names import PREFIX, PROXY_PORT, TLS_PORT
 from kvorum.server import spiceproxy

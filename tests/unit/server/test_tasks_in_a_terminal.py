@@ -10,13 +10,13 @@ from typing import Any
 import pytest
 from terminal_screen import Terminal, in_terminal
 
+from kvorum.api.declaration import TaskLog, Work
+from kvorum.api.tasks.log_file import TaskLogFile
+from kvorum.api.tasks.runner import TaskRunner
 from kvorum.cli.client import Client
 from kvorum.cli.follow import follow
 from kvorum.core.errors import KvorumError
 from kvorum.core.task_lines import detail, output, prefixed, result, step
-from kvorum.interface import TaskLog, Work
-from kvorum.tasks.log_file import TaskLogFile
-from kvorum.tasks.runner import TaskRunner
 
 OTHER = "UPID:n1:0000000A:00000002:00000003:qmigrate:100:root@pam:"
 LOG = ["INFO: Starting", f"task {OTHER}", "eth0: leased", "W: old key", "Finished", "WARN: slow"]

@@ -6,8 +6,8 @@ from typing import TYPE_CHECKING
 import msgspec
 from memory_store import MemoryStore
 
+from kvorum.api.tasks.record import TaskRecord, row
 from kvorum.core.ids import Upid
-from kvorum.tasks.record import TaskRecord, row
 
 if TYPE_CHECKING:
     from server_fixtures import Cluster

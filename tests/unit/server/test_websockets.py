@@ -11,14 +11,14 @@ import pytest
 from aiohttp import WSMsgType
 from driven_clock import hurry
 
-from kvorum.access import AccessAuthority
-from kvorum.access.sessions import end_sessions
+from kvorum.api.access import AccessAuthority
+from kvorum.api.access.sessions import end_sessions
+from kvorum.api.declaration import Context, Identity
+from kvorum.api.tasks import TaskRunner, consoles
+from kvorum.api.tasks.consoles import Consoles, ConsoleSettings
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Context, Identity
 from kvorum.node import terminal as session
 from kvorum.node.methods import terminal
-from kvorum.tasks import TaskRunner, consoles
-from kvorum.tasks.consoles import Consoles, ConsoleSettings
 
 
 def url(cluster: Any, path: str) -> str:

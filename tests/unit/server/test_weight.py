@@ -10,7 +10,7 @@ import pytest
     ("module", "unneeded"),
     [
         ("kvorum.server.ha_lrm", {"kvorum.store", "kvorum.ha.daemons.lrm"}),
-        ("kvorum.ha.daemons.lrm", {"pydantic", "kvorum.guests", "kvorum.storage"}),
+        ("kvorum.ha.daemons.lrm", {"pydantic", "kvorum.guests.model", "kvorum.storage"}),
     ],
 )
 def test_pve_ha_lrm_loads_little_before_it_feeds_and_before_its_heartbeats(

@@ -9,10 +9,10 @@ import pytest
 from patient_loop import fast_forward
 from storage_api import ROUTER, World
 
+from kvorum.api.declaration import Identity
 from kvorum.cli.table import Table
 from kvorum.cli.usage import command_help
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Identity
 from kvorum.storage import StorageError
 from kvorum.storage.descriptions import describe
 from kvorum.storage.kinds.cifs.storage import CifsStorage

@@ -21,13 +21,13 @@ from sample_vmware import descriptor, drive, vmx_text
 
 from kvorum.backup.archive import compression, extents, header
 from kvorum.backup.archive.reader import ArchiveReader
-from kvorum.container.inside import backups
 from kvorum.core.errors import KvorumError
+from kvorum.guests.container.inside import backups
+from kvorum.guests.vm.cloudinit import disc
+from kvorum.guests.vm.machine import agent
 from kvorum.storage.images import qcow2
 from kvorum.storage.imports import ova, ovf
 from kvorum.storage.imports.vmware import plan, sparse, vmdk, vmx
-from kvorum.vm.cloudinit import disc
-from kvorum.vm.machine import agent
 
 Reader = Callable[[bytes], object]
 VMX = vmx_text(drive("scsi0:0", "disk.vmdk")).encode()

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.operations.vm.methods.appliance import appliance_settings
+from kvorum.guests.operations.vm.methods.appliance import appliance_settings
 from kvorum.storage.errors import NotAnAppliance
 from kvorum.storage.imports import ova, ovf
 from kvorum.storage.imports.ovf import ApplianceDisk

@@ -9,10 +9,10 @@ from backup_server import SECRET, backup_server, fingerprint_of, key_file, maste
 from memory_store import MemoryStore
 from storage_api import ROUTER, World
 
+from kvorum.api.declaration import Identity
 from kvorum.cli.failures import UsageFailure
 from kvorum.cli.file_parameters import resolve_files
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Identity
 from kvorum.storage import StorageError
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.keys import Key, KeyFile

@@ -16,9 +16,9 @@ from permits import ANYTHING
 from retention_marks import kept
 from storage_api import ROUTER, World
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.interface import Identity
 from kvorum.storage import StorageError, prune
 from kvorum.storage.kinds.pbs import datastore
 from kvorum.storage.kinds.pbs import server as connection

@@ -8,9 +8,9 @@ from pathlib import Path
 import pytest
 from sample_vmware import MAC, WINDOWS, drive, vmx_text
 
+from kvorum.guests.vm.vmware import transfer
 from kvorum.storage.errors import NotAnAppliance
 from kvorum.storage.imports.vmware import plan, vmdk, vmx
-from kvorum.vm.vmware import transfer
 
 DISK = vmdk.Disk("disk.vmdk", ((vmdk.Extent(8, "FLAT", "disk-flat.vmdk"),),), "")
 

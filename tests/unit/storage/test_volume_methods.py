@@ -18,9 +18,9 @@ from patient_loop import fast_forward
 from skips import needs_qemu
 from storage_world import ROOT, File, World
 
+from kvorum.api.declaration import Identity
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.ids import VolumeId
-from kvorum.interface import Identity
 from kvorum.storage import StorageError, Storages, prune
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.model import Volume

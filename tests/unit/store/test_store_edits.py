@@ -13,15 +13,15 @@ import pytest
 from memory_store import MemoryStore
 from stand_ins import Everything
 
-from kvorum.access.methods import groups
+from kvorum.api.access.methods import groups
+from kvorum.api.declaration import Context, Identity, Services
 from kvorum.backup.methods import jobs as backup_jobs
 from kvorum.core.errors import Conflict, KvorumError
+from kvorum.core.keep.permit import NOTHING
 from kvorum.core.paths import Paths
-from kvorum.guests.registry import config_path
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.registry import config_path
+from kvorum.guests.model.vm_config import VmConfig
 from kvorum.ha.methods import groups as ha_groups
-from kvorum.interface import Context, Identity, Services
-from kvorum.keep.permit import NOTHING
 from kvorum.node.methods import datacenter, realm_sync
 from kvorum.notifications.methods import matchers
 from kvorum.replication.copies.promotion import commit

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from kvorum.store.disk.flush import Flusher, ThreadFlusher
-from kvorum.store.tuning.kernel_flusher import KernelFlusher, flusher
+from kvorum.store.disk.kernel_flusher import KernelFlusher, flusher
 
 
 @pytest.fixture

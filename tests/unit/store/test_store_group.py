@@ -10,10 +10,10 @@ from typing import cast
 import pytest
 from driven_clock import hurry
 
-from kvorum.corosync import Flag, RingId, Votequorum
-from kvorum.corosync.cpg import Address
-from kvorum.corosync.errors import CorosyncDenied
-from kvorum.corosync.votequorum import NodeState, VoteInfo
+from kvorum.store.corosync import Flag, RingId, Votequorum
+from kvorum.store.corosync.cpg import Address
+from kvorum.store.corosync.errors import CorosyncDenied
+from kvorum.store.corosync.votequorum import NodeState, VoteInfo
 from kvorum.store.group.corosync import CorosyncGroup
 from kvorum.store.protocol.events import Event, Left, MembersChanged
 from kvorum.store.protocol.messages import Ballot

@@ -7,7 +7,7 @@ import json
 from hypothesis import given
 from hypothesis import strategies as st
 
-from kvorum.interface import to_json
+from kvorum.api.declaration import to_json
 from kvorum.store import File, Write
 
 

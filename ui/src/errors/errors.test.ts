@@ -1,5 +1,5 @@
 import { expect, test } from "vitest";
-import openapi from "../../../src/kvorum/interface/openapi.json?raw";
+import openapi from "../../../src/kvorum/api/declaration/openapi.json?raw";
 import { ERROR_TEXTS, parameterError, sentenceFor } from "../i18n/errors";
 import { readCluster } from "../tree/model";
 import { helpFor } from "./help";

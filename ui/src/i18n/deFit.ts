@@ -1,4 +1,4 @@
-/** What the check before a migration finds, in German. The codes are declared in guests/fit.py. */
+/** What the check before a migration finds, in German. The codes are declared in guests/model/fit.py. */
 
 export const deFit = {
   found: {

@@ -3,9 +3,9 @@
 Each node runs the jobs for its own guests.
 """
 
+from kvorum.api.tasks.scheduler import jobs_of_type
 from kvorum.core.sections import Section
 from kvorum.store import Store
-from kvorum.tasks.scheduler import jobs_of_type
 
 JOB_TYPE = "vzdump"
 

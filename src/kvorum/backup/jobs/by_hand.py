@@ -7,7 +7,7 @@ from typing import Literal, NamedTuple
 
 import msgspec
 
-from kvorum.backup.vzdump.options import Second
+from kvorum.backup.options import Second
 
 FurtherPlace = Literal["second", "offsite"]
 _OPTIONS: Mapping[FurtherPlace, tuple[str, ...]] = {

@@ -5,10 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Mapping
 
+from kvorum.api.tasks.schedule import enabled
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.core.property_string import flag
 from kvorum.core.sections import Section
-from kvorum.tasks.schedule import enabled
 
 
 def covered(

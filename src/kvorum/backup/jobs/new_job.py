@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
-from kvorum.backup.vzdump.options import AUTO
+from kvorum.backup.options import AUTO
 from kvorum.storage import StorageEntry
 
 KNOWN_TO_CLIENTS = ("compress", "notes-template", "repeat-missed")

@@ -24,13 +24,13 @@ from collections.abc import Collection, Iterable, Mapping
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.api.tasks.schedule import enabled
 from kvorum.backup.jobs.coverage import covered
 from kvorum.core import lenient
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.error_codes import Cause
+from kvorum.core.keep import periods
 from kvorum.core.sections import Section
-from kvorum.keep import periods
-from kvorum.tasks.schedule import enabled
 
 FILE = "backup-state.json"
 LONGEST_RUN_S = 12 * 3600.0

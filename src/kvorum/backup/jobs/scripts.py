@@ -13,6 +13,7 @@ from collections.abc import Callable, Iterator
 
 import msgspec
 
+from kvorum.api.tasks.scheduler import FILE
 from kvorum.backup.jobs import backup_jobs, watch
 from kvorum.core import lenient
 from kvorum.core.entry_checks import Known
@@ -22,7 +23,6 @@ from kvorum.core.reconciler import Reconciler
 from kvorum.core.sections import Problem, Section
 from kvorum.storage.host import programs
 from kvorum.store import Store
-from kvorum.tasks.scheduler import FILE
 
 log = logging.getLogger(__name__)
 

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from kvorum.backup.jobs import backup_jobs, coverage
 from kvorum.backup.jobs.overdue import FILE, BackupState, decode, encode, overdue, updated_states
 from kvorum.core.sections import Section
-from kvorum.guests.registry import owners
+from kvorum.guests.model.registry import owners
 from kvorum.store import Edit, Store, edit_files
 
 

@@ -6,13 +6,13 @@ from collections.abc import Collection
 
 from pydantic import Field
 
+from kvorum.api.declaration import Context, LoggedIn, Parameters, StorageName, method
 from kvorum.backup.jobs import backup_jobs, by_hand, coverage
 from kvorum.backup.jobs.by_hand import BackupPlan
 from kvorum.backup.methods.vzdump import merged_options
 from kvorum.core.errors import ParameterError
-from kvorum.guests.registry import owners
-from kvorum.interface import Context, LoggedIn, Parameters, StorageName, method
-from kvorum.operations.parameters import VmidList
+from kvorum.guests.model.registry import owners
+from kvorum.guests.operations.parameters import VmidList
 from kvorum.storage import Storages, statistics
 
 

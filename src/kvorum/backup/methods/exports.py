@@ -8,15 +8,15 @@ from typing import Annotated
 
 from pydantic import Field
 
+from kvorum.api.declaration import Context, NodeName, NodeOnly, OnBehalf, Parameters, Vmid, Where, method
 from kvorum.backup.errors import BackupError
 from kvorum.backup.restore.remote import PATH, Examined, Exports
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Content
-from kvorum.container.inside import backups
 from kvorum.core import plain_text
-from kvorum.interface import Context, NodeName, NodeOnly, OnBehalf, Parameters, Vmid, Where, method
-from kvorum.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
-from kvorum.qemu.transport.serving import Endpoint
+from kvorum.guests.container.inside import backups
+from kvorum.guests.operations.restoring import RestoreOptions, identity_of_backup, locate_archive
+from kvorum.guests.qemu.transport.serving import Endpoint
 from kvorum.storage import Storages
 from kvorum.storage.kinds.restic.repository import Snapshot
 from kvorum.storage.kinds.restic.storage import ResticStorage

@@ -8,16 +8,7 @@ import contextlib
 import msgspec
 from pydantic import Field
 
-from kvorum.backup.errors import BackupError
-from kvorum.backup.jobs import coverage
-from kvorum.backup.methods.jobs import MODIFY, JobId, job_named
-from kvorum.backup.methods.vzdump import start_job
-from kvorum.core.errors import KvorumError
-from kvorum.core.guest_types import named
-from kvorum.core.sections import Section
-from kvorum.core.task_lines import detail, result
-from kvorum.guests.registry import containers, owners
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Command,
     Context,
     NodeName,
@@ -31,9 +22,18 @@ from kvorum.interface import (
     method,
     on_behalf_of,
 )
+from kvorum.api.tasks import TaskRunner
+from kvorum.api.tasks.remote import Report, ask_patiently, report
+from kvorum.backup.errors import BackupError
+from kvorum.backup.jobs import coverage
+from kvorum.backup.methods.jobs import MODIFY, JobId, job_named
+from kvorum.backup.methods.vzdump import start_job
+from kvorum.core.errors import KvorumError
+from kvorum.core.guest_types import named
+from kvorum.core.sections import Section
+from kvorum.core.task_lines import detail, result
+from kvorum.guests.model.registry import containers, owners
 from kvorum.store import Store
-from kvorum.tasks import TaskRunner
-from kvorum.tasks.remote import Report, ask_patiently, report
 
 TYPE = "backupjob"
 ANSWER_S = 100.0

@@ -9,33 +9,42 @@ from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.access import read_users
+from kvorum.api.access import read_users
+from kvorum.api.declaration import (
+    Boolean,
+    Context,
+    Fields,
+    NoParameters,
+    Parameters,
+    Privilege,
+    Schedule,
+    method,
+)
+from kvorum.api.declaration.formats import TextList
+from kvorum.api.declaration.result_schema import Marked
+from kvorum.api.tasks.schedule import enabled
+from kvorum.api.tasks.scheduler import FILE, GUARDS, upcoming_run
 from kvorum.backup.jobs import backup_jobs, coverage, new_job
 from kvorum.backup.jobs import owners as job_owners
 from kvorum.backup.jobs.settings import structured
 from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
+from kvorum.backup.options import Second
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, DefaultsFile
-from kvorum.backup.vzdump.options import Second
 from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_types import GuestType
 from kvorum.core.sections import Section, SectionFile
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry, config_file, containers, owners
-from kvorum.guests.status.labels import guest_names
-from kvorum.interface import Boolean, Context, Fields, NoParameters, Parameters, Privilege, Schedule, method
-from kvorum.interface.formats import TextList
-from kvorum.interface.result_schema import Marked
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.drives import is_cloudinit
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import Registry, config_file, containers, owners
+from kvorum.guests.model.status.labels import guest_names
 from kvorum.storage import Storages
 from kvorum.store import Edit, edit_files
 from kvorum.store.file_checks import FileChecks
 from kvorum.store.node_versions import has_older_node
-from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import FILE, GUARDS, upcoming_run
 
 Row = dict[str, object]
 AUDIT, MODIFY = Privilege("/", "Sys.Audit"), Privilege("/", "Sys.Modify")

@@ -6,11 +6,11 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
-from kvorum.backup.vzdump.options import check_template
+from kvorum.api.declaration import Boolean, NodeName, Parameters, SchemaPattern, StorageName, list_of
+from kvorum.api.declaration.formats import TextList
+from kvorum.backup.options import check_template
 from kvorum.core import ids
 from kvorum.core.ids import vmid
-from kvorum.interface import Boolean, NodeName, Parameters, SchemaPattern, StorageName, list_of
-from kvorum.interface.formats import TextList
 from kvorum.notifications.mail import checked_address, split_addresses
 from kvorum.storage import prune
 

@@ -5,11 +5,11 @@ from __future__ import annotations
 import time
 from typing import NotRequired, TypedDict
 
+from kvorum.api.declaration import Context, LoggedIn, NoParameters, method
 from kvorum.backup.jobs.watch import last_backups, overdue_now
 from kvorum.backup.restore_test.isolation import is_test_vm
-from kvorum.guests.registry import owners
-from kvorum.guests.status.labels import guest_names
-from kvorum.interface import Context, LoggedIn, NoParameters, method
+from kvorum.guests.model.registry import owners
+from kvorum.guests.model.status.labels import guest_names
 
 
 class Row(TypedDict):

@@ -4,9 +4,19 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.backup.places.lister import PATH, Lister
-from kvorum.backup.places.model import Place
-from kvorum.interface import Context, NodeName, NodeOnly, Parameters, Peers, StorageName, Vmid, Where, method
+from kvorum.api.declaration import (
+    Context,
+    NodeName,
+    NodeOnly,
+    Parameters,
+    Peers,
+    StorageName,
+    Vmid,
+    Where,
+    method,
+)
+from kvorum.backup.place import Place
+from kvorum.backup.pruning.lister import PATH, Lister
 from kvorum.storage import Storages, Volume
 
 

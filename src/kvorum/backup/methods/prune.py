@@ -10,11 +10,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.backup.places.model import Copy, Place
-from kvorum.backup.places.pruner import Pruner
-from kvorum.core.errors import ParameterError
-from kvorum.core.plain_text import listed
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Command,
     Context,
     LoggedIn,
@@ -28,8 +24,12 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.keep import backups
-from kvorum.keep.permit import Permit
+from kvorum.backup.place import Copy, Place
+from kvorum.backup.pruning.pruner import Pruner
+from kvorum.core.errors import ParameterError
+from kvorum.core.keep import backups
+from kvorum.core.keep.permit import Permit
+from kvorum.core.plain_text import listed
 from kvorum.storage import prune, rights
 from kvorum.storage.errors import StorageConfigError, StorageError
 from kvorum.storage.storages import Storages

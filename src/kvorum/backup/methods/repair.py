@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-from kvorum.core.errors import ParameterError
-from kvorum.core.task_lines import result
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Command,
     Context,
     NodeName,
@@ -16,6 +14,8 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.core.errors import ParameterError
+from kvorum.core.task_lines import result
 from kvorum.storage import Storages
 from kvorum.storage.kinds.restic.repair import repair
 from kvorum.storage.kinds.restic.storage import ResticStorage

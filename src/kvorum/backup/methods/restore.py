@@ -4,10 +4,20 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.interface import Boolean, Command, Context, NodeName, RootOnly, StorageName, Where, Work, method
-from kvorum.lifecycle.power import SHUTDOWN
-from kvorum.operations.parameters import GuestPath
-from kvorum.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, UNIQUE, RestoreOptions, Restoring
+from kvorum.api.declaration import (
+    Boolean,
+    Command,
+    Context,
+    NodeName,
+    RootOnly,
+    StorageName,
+    Where,
+    Work,
+    method,
+)
+from kvorum.guests.lifecycle.power import SHUTDOWN
+from kvorum.guests.operations.parameters import GuestPath
+from kvorum.guests.operations.restoring import ARCHIVE_NODE, LIVE_RESTORE, UNIQUE, RestoreOptions, Restoring
 
 
 class RestoreParameters(GuestPath):

@@ -9,18 +9,7 @@ from dataclasses import replace
 
 from pydantic import Field
 
-from kvorum.backup.restore.requests import find_archive
-from kvorum.backup.restore_test.boot import LEAST_READ_BYTES
-from kvorum.backup.restore_test.isolation import next_backup
-from kvorum.backup.restore_test.runner import RestoreTests
-from kvorum.backup.vzdump.guest import GuestBackups
-from kvorum.container.inside.backups import is_tar
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.guest_types import GuestType
-from kvorum.core.ids import VolumeId
-from kvorum.core.task_lines import step
-from kvorum.guests.gate import Kind
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Command,
     Context,
     Identity,
@@ -33,13 +22,24 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.container.creation import Creation
-from kvorum.operations.rate import rate_kib_s
-from kvorum.operations.rights import Request, check_rights
+from kvorum.api.tasks import TaskRunner
+from kvorum.backup.restore.requests import find_archive
+from kvorum.backup.restore_test.boot import LEAST_READ_BYTES
+from kvorum.backup.restore_test.isolation import next_backup
+from kvorum.backup.restore_test.runner import RestoreTests
+from kvorum.backup.vzdump.guest import GuestBackups
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
+from kvorum.core.task_lines import step
+from kvorum.guests.container.inside.backups import is_tar
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind
+from kvorum.guests.operations.container.creation import Creation
+from kvorum.guests.operations.rate import rate_kib_s
+from kvorum.guests.operations.rights import Request, check_rights
 from kvorum.storage import Storages
 from kvorum.storage.prune import is_of_container, parse_backup_name
-from kvorum.tasks import TaskRunner
 
 
 class RestoreTestParameters(Parameters):

@@ -10,18 +10,8 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
-from kvorum.access import read_users
-from kvorum.backup.jobs import coverage
-from kvorum.backup.methods.options import CHOOSE_GUESTS, Vmids, format_value
-from kvorum.backup.snapshot_jobs import JOB_TYPE, RULES_KEY, retention, snapshot_jobs
-from kvorum.core.dependents import Affects, SubjectType
-from kvorum.core.error_codes import CodedWarning, ErrorCode
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.sections import Section, SectionFile
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry, owners
-from kvorum.guests.snapshot_tree import EXPIRY
-from kvorum.interface import (
+from kvorum.api.access import read_users
+from kvorum.api.declaration import (
     AllOf,
     Boolean,
     Command,
@@ -37,12 +27,22 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.interface.formats import TextList
-from kvorum.interface.result_schema import Marked
+from kvorum.api.declaration.formats import TextList
+from kvorum.api.declaration.result_schema import Marked
+from kvorum.api.tasks.schedule import enabled
+from kvorum.api.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
+from kvorum.backup.jobs import coverage
+from kvorum.backup.methods.options import CHOOSE_GUESTS, Vmids, format_value
+from kvorum.backup.snapshot_jobs import JOB_TYPE, RULES_KEY, retention, snapshot_jobs
+from kvorum.core.dependents import Affects, SubjectType
+from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.sections import Section, SectionFile
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import Registry, owners
+from kvorum.guests.model.snapshot_tree import EXPIRY
 from kvorum.storage import prune
 from kvorum.store.file_checks import FileChecks
-from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, upcoming_run
 
 _JOBS = "/kvorum/snapshot-jobs"
 _ON_NODE = "/kvorum/nodes/{node}/snapshot-jobs/{id}"

@@ -5,15 +5,7 @@ from __future__ import annotations
 import msgspec
 from pydantic import Field
 
-from kvorum.backup.errors import DamagedArchive, DamagedSource
-from kvorum.backup.places.copier import TASK
-from kvorum.backup.places.lister import PATH
-from kvorum.backup.places.model import Place
-from kvorum.backup.places.pruner import Pruner
-from kvorum.backup.places.writer import Order, Writer
-from kvorum.core.errors import ParameterError
-from kvorum.core.ids import VolumeId
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Context,
     NodeName,
     NodeOnly,
@@ -24,11 +16,19 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
+from kvorum.api.tasks import TaskRunner
+from kvorum.api.tasks.remote import Report, report
+from kvorum.backup.errors import DamagedArchive, DamagedSource
+from kvorum.backup.place import Place
+from kvorum.backup.places.copier import TASK
+from kvorum.backup.places.writer import Order, Writer
+from kvorum.backup.pruning.lister import PATH
+from kvorum.backup.pruning.pruner import Pruner
+from kvorum.core.errors import ParameterError
+from kvorum.core.ids import VolumeId
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Thing
 from kvorum.storage import Storages, prune
-from kvorum.tasks import TaskRunner
-from kvorum.tasks.remote import Report, report
 
 
 class CopyOrder(Parameters):

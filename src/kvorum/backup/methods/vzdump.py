@@ -11,29 +11,8 @@ from typing import cast
 
 from pydantic import Field
 
-from kvorum.access import read_users
-from kvorum.backup.cluster_settings import ClusterSettings
-from kvorum.backup.errors import BackupError
-from kvorum.backup.jobs import backup_jobs, watch
-from kvorum.backup.jobs import owners as job_owners
-from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
-from kvorum.backup.methods.restore_test import start_next_test
-from kvorum.backup.restore.plan import CONFIG
-from kvorum.backup.restore.requests import find_archive
-from kvorum.backup.restore_test.isolation import is_test_vm
-from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, BackupDefaults, DefaultsFile
-from kvorum.backup.vzdump.job import BackupJob, BackupJobs, SecondCopies
-from kvorum.backup.vzdump.notice import Recipients
-from kvorum.backup.vzdump.options import BackupOptions
-from kvorum.backup.vzdump.targets import backup_storage
-from kvorum.backup.worker import client
-from kvorum.container.inside import backups
-from kvorum.core import plain_text
-from kvorum.core.errors import ParameterError, PermissionDenied
-from kvorum.core.sections import Section
-from kvorum.guests.registry import owners
-from kvorum.guests.selftest_ids import is_selftest
-from kvorum.interface import (
+from kvorum.api.access import read_users
+from kvorum.api.declaration import (
     Authority,
     Boolean,
     Command,
@@ -49,14 +28,35 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.interface.decode import Decoder
-from kvorum.keep.backups import BY_HAND
-from kvorum.operations.secret_settings import masked_file
+from kvorum.api.declaration.decode import Decoder
+from kvorum.api.tasks import TaskRunner
+from kvorum.api.tasks.log_file import one_line
+from kvorum.backup.cluster_settings import ClusterSettings
+from kvorum.backup.errors import BackupError
+from kvorum.backup.jobs import backup_jobs, watch
+from kvorum.backup.jobs import owners as job_owners
+from kvorum.backup.methods.options import CHOOSE_GUESTS, BackupParameters, format_value
+from kvorum.backup.methods.restore_test import start_next_test
+from kvorum.backup.options import BackupOptions
+from kvorum.backup.restore.plan import CONFIG
+from kvorum.backup.restore.requests import find_archive
+from kvorum.backup.restore_test.isolation import is_test_vm
+from kvorum.backup.vzdump.defaults import BUILT_IN, DEFAULT_STORAGE, BackupDefaults, DefaultsFile
+from kvorum.backup.vzdump.job import BackupJob, BackupJobs, SecondCopies
+from kvorum.backup.vzdump.notice import Recipients
+from kvorum.backup.vzdump.targets import backup_storage
+from kvorum.backup.worker import client
+from kvorum.core import plain_text
+from kvorum.core.errors import ParameterError, PermissionDenied
+from kvorum.core.keep.backups import BY_HAND
+from kvorum.core.sections import Section
+from kvorum.guests.container.inside import backups
+from kvorum.guests.model.registry import owners
+from kvorum.guests.operations.secret_settings import masked_file
+from kvorum.notifications.selftest_ids import is_selftest
 from kvorum.storage import Storages
 from kvorum.storage.prune import parse_backup_name
 from kvorum.store import Store, restore_marker
-from kvorum.tasks import TaskRunner
-from kvorum.tasks.log_file import one_line
 
 _UNLOGGED_OPTIONS = frozenset({"vmid", "node", "stop"})
 """The options to leave out when a job's options are written to the task log as ``--name value``."""

@@ -26,7 +26,7 @@ from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_searc
 from kvorum.backup.worker.jobs import Disk, Notice, Packed, Send
 from kvorum.backup.worker.pieced import in_order
 from kvorum.backup.worker.priority import yield_to_guests
-from kvorum.blocks.nbd import NbdClient
+from kvorum.storage.blocks.nbd import NbdClient
 from kvorum.storage.kinds.pbs.catalog import MANIFEST, label_in, record_file
 from kvorum.storage.kinds.pbs.keys import Key, Trust, short
 from kvorum.storage.kinds.pbs.server import Client, Refused

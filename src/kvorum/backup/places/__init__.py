@@ -1,11 +1,4 @@
-"""Treats the copies of a backup as one backup with its places. All pruning goes through this package.
-
-    await pruner.prune_guest((type, vmid, identity), options, log, made=volid)    # the places of a job
-
-``model`` says which copies are one backup, ``lister`` finds them, ``keep.backups`` decides, and
-``pruner`` removes them.
-
-The package also keeps each backup in its further places: on another node, or on another storage.
+"""Keeps each backup in its further places: on another node, or on another storage.
 
     await twins.owe(vmid, volume, options, log)   # the node notes its debt
     await write_backup(volume)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 
 from kvorum.backup.errors import BackupError
-from kvorum.backup.places.model import Place
-from kvorum.backup.places.pruner import ready_nodes
-from kvorum.backup.vzdump.options import AUTO, Second
+from kvorum.backup.options import AUTO, Second
+from kvorum.backup.place import Place
+from kvorum.backup.pruning.pruner import ready_nodes
 from kvorum.core.errors import ParameterError
 from kvorum.storage import StorageConfig, StorageEntry, Storages
 from kvorum.storage.backups_only import BackupStorage

@@ -9,20 +9,20 @@ from dataclasses import replace
 
 import msgspec
 
+from kvorum.api.declaration import Peers, TaskLog
+from kvorum.api.tasks.remote import Report, ask_patiently
 from kvorum.backup.errors import BackupError, DamagedSource
-from kvorum.backup.places.lister import ANSWER_S, PATH
-from kvorum.backup.places.model import Place
+from kvorum.backup.options import BackupOptions
+from kvorum.backup.place import Place
 from kvorum.backup.places.writer import Order, Writer
+from kvorum.backup.pruning.lister import ANSWER_S, PATH
 from kvorum.backup.restore.remote import Exports
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.worker import client
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Peers, TaskLog
 from kvorum.storage import Storages, Volume
 from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.store import Store
-from kvorum.tasks.remote import Report, ask_patiently
 
 TASK = "backupcopy"
 

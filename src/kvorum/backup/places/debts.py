@@ -18,15 +18,17 @@ from typing import NamedTuple
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog, Work
+from kvorum.api.tasks import TaskRunner, scheduler
 from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.jobs import backup_jobs
+from kvorum.backup.options import BackupOptions, Second
+from kvorum.backup.place import Place
 from kvorum.backup.places.choice import has_files, second_place
 from kvorum.backup.places.copier import TASK, Copier
-from kvorum.backup.places.model import Place
-from kvorum.backup.places.pruner import Pruner, ready_nodes
 from kvorum.backup.places.writer import Impossible
-from kvorum.backup.vzdump.options import BackupOptions, Second
+from kvorum.backup.pruning.pruner import Pruner, ready_nodes
 from kvorum.core import clock, durable, intents, task_lines
 from kvorum.core.error_codes import CodedWarning
 from kvorum.core.errors import KvorumError, Unreachable
@@ -36,13 +38,11 @@ from kvorum.core.intents import Intent
 from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, Trait, View
 from kvorum.core.reconciler import Reconciler, Signal, running
 from kvorum.core.sections import Section
-from kvorum.interface import TaskLog, Work
 from kvorum.notifications import outages
 from kvorum.storage import Storages, Volume, identities, prune, statistics
 from kvorum.storage.kinds.restic.failures import LineDown
 from kvorum.storage.kinds.restic.storage import ResticStorage
 from kvorum.store import Store
-from kvorum.tasks import TaskRunner, scheduler
 
 CHECK = "backup-copies"
 RETRY_S = (10.0, 60.0, 600.0, 3600.0)

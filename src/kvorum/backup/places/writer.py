@@ -16,14 +16,15 @@ from typing import NamedTuple
 import msgspec
 from msgspec.structs import asdict, replace
 
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.errors import BackupError, DamagedSource
-from kvorum.backup.places import origins
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.places.choice import against_containers
+from kvorum.backup.pruning import origins
 from kvorum.backup.restore.remote import CACHED_PIECES
 from kvorum.backup.vzdump import room
 from kvorum.backup.vzdump.guest import lower_priority, tar_job
 from kvorum.backup.vzdump.hold import remove_partial
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.targets import File, Target, backup_storage, target_of_copy
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import (
@@ -42,8 +43,6 @@ from kvorum.backup.worker.jobs import (
     Serve,
     Writing,
 )
-from kvorum.container.inside import backups
-from kvorum.container.volumes.views import Export, Views
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
@@ -51,12 +50,13 @@ from kvorum.core.ids import VolumeId
 from kvorum.core.intents import IntentLog
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.recovery import Pending
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu.transport.file import EXPORT, ServedFile
-from kvorum.qemu.transport.remote import connect_nbd
-from kvorum.qemu.transport.serving import Endpoint
+from kvorum.guests.container.inside import backups
+from kvorum.guests.container.volumes.views import Export, Views
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.qemu.transport.file import EXPORT, ServedFile
+from kvorum.guests.qemu.transport.remote import connect_nbd
+from kvorum.guests.qemu.transport.serving import Endpoint
 from kvorum.storage import StorageKind, Volume, backup_news, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.directory import attributes

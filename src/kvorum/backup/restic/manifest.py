@@ -15,7 +15,7 @@ import msgspec
 
 from kvorum.backup.errors import DamagedArchive
 from kvorum.backup.pieces import PIECE_BYTES, due_pieces, overlapped_pieces, piece_count, piece_size
-from kvorum.blocks.nbd import Extent
+from kvorum.storage.blocks.nbd import Extent
 
 FILE = "manifest.json"
 VERSION = 1

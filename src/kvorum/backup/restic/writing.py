@@ -32,10 +32,10 @@ from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_searc
 from kvorum.backup.worker.jobs import Copying, Notice, Packed, Save
 from kvorum.backup.worker.pieced import in_order
 from kvorum.backup.worker.priority import yield_to_guests
-from kvorum.blocks.nbd import NbdClient
 from kvorum.core.errors import KvorumError
 from kvorum.core.limited import read_end
 from kvorum.core.programs import PIPE, Process
+from kvorum.storage.blocks.nbd import NbdClient
 from kvorum.storage.kinds.restic.catalog import ids_of, part_tags
 from kvorum.storage.kinds.restic.failures import Damaged, RepositoryLocked, has_lost_ssh, is_failed_upload
 from kvorum.storage.kinds.restic.repair import can_salvage

@@ -12,20 +12,20 @@ from collections.abc import Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.api.declaration import Context, TaskLog
 from kvorum.backup.damage import note_damage, noting_damage
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.restore.plan import CONFIG
 from kvorum.backup.restore.remote import CACHED_PIECES, RemoteArchive, RemoteArchives
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Exported, Serve
-from kvorum.container import inside
-from kvorum.container.inside import backups
-from kvorum.container.volumes.views import Export, View, Views
 from kvorum.core.ids import VolumeId
-from kvorum.guests.container_config import ROOT, ContainerConfig
-from kvorum.interface import Context, TaskLog
-from kvorum.operations.container.restore import Backup, BlockBackups, RemoteBackups
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.container import inside
+from kvorum.guests.container.inside import backups
+from kvorum.guests.container.volumes.views import Export, View, Views
+from kvorum.guests.model.container_config import ROOT, ContainerConfig
+from kvorum.guests.operations.container.restore import Backup, BlockBackups, RemoteBackups
+from kvorum.guests.operations.restoring import RestoreOptions
 from kvorum.storage import Storages
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.kinds.restic.repository import Snapshot

@@ -23,27 +23,27 @@ from urllib.parse import quote
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.restore.plan import ArchiveDisk
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Serve
-from kvorum.blocks.nbd import NbdClient
 from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.intents import Intent
 from kvorum.core.reconciler import until
-from kvorum.guests.config import Disk
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import TaskLog
-from kvorum.lifecycle import hooks, next_start
-from kvorum.lifecycle.hooks import Phase
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.disk_move import switch
-from kvorum.operations.disk_move.move import mirror_to
-from kvorum.operations.volumes.settling import run_to_completion
-from kvorum.operations.volumes.unfinished import VolumeOperation
-from kvorum.qemu.guest import RunningGuest
+from kvorum.guests.lifecycle import hooks, next_start
+from kvorum.guests.lifecycle.hooks import Phase
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import Disk
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.disk_move import switch
+from kvorum.guests.operations.disk_move.move import mirror_to
+from kvorum.guests.operations.volumes.settling import run_to_completion
+from kvorum.guests.operations.volumes.unfinished import VolumeOperation
+from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.storage import Storages
+from kvorum.storage.blocks.nbd import NbdClient
 from kvorum.storage.images import operations
 from kvorum.storage.images.operations import convert
 from kvorum.storage.model import StorageStatus

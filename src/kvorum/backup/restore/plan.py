@@ -16,19 +16,19 @@ from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field
 
 from kvorum.backup.errors import BackupError
-from kvorum.guests.config import Disk, Nic
-from kvorum.guests.config.drives import is_cloudinit, is_disk_key
-from kvorum.guests.firewall import from_backup
-from kvorum.guests.vm_config import VmConfig
-from kvorum.guests.vm_config.cloud import INSTANCE_KEY
-from kvorum.guests.vm_config.layout import moved_in
-from kvorum.operations import beside
-from kvorum.operations.volumes.creation import MAC_PREFIX, with_generated_values
+from kvorum.guests.model.config import Disk, Nic
+from kvorum.guests.model.config.drives import is_cloudinit, is_disk_key
+from kvorum.guests.model.firewall import from_backup
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.model.vm_config.cloud import INSTANCE_KEY
+from kvorum.guests.model.vm_config.layout import moved_in
+from kvorum.guests.operations import beside
+from kvorum.guests.operations.volumes.creation import MAC_PREFIX, with_generated_values
+from kvorum.guests.vm.cloudinit.instance import NEW_INSTANCE
+from kvorum.guests.vm.cloudinit.password import without_plain_passwords
+from kvorum.guests.vm.machine.firmware import guest_visible_bytes
+from kvorum.guests.vm.machine.layout import uncertain
 from kvorum.storage.names import extension
-from kvorum.vm.cloudinit.instance import NEW_INSTANCE
-from kvorum.vm.cloudinit.password import without_plain_passwords
-from kvorum.vm.machine.firmware import guest_visible_bytes
-from kvorum.vm.machine.layout import uncertain
 
 CONFIG, FIREWALL = "qemu-server.conf", "qemu-server.fw"
 _MAP = re.compile(r"qmdump#map:([a-z]+\d+):([^:\s]+):([^:\s]*):([^:\s]*):")

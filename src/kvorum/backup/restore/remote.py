@@ -20,25 +20,25 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.api.declaration import Context, Peers, on_behalf_of
 from kvorum.backup.damage import note_damage
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import SUMS_EXPORT, Content, Exported, Notice, Serve
-from kvorum.blocks import storage_daemon
 from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Reconciler, running
-from kvorum.interface import Context, Peers, on_behalf_of
-from kvorum.operations.migration import network
-from kvorum.operations.migration.transport import transport
-from kvorum.operations.restoring import RestoreOptions
-from kvorum.qemu.transport.file import EXPORT, ServedFile
-from kvorum.qemu.transport.remote import connect_nbd
-from kvorum.qemu.transport.serving import Endpoint, serve
+from kvorum.guests.operations.migration import network
+from kvorum.guests.operations.migration.transport import transport
+from kvorum.guests.operations.restoring import RestoreOptions
+from kvorum.guests.qemu.transport.file import EXPORT, ServedFile
+from kvorum.guests.qemu.transport.remote import connect_nbd
+from kvorum.guests.qemu.transport.serving import Endpoint, serve
 from kvorum.storage import Source, Storages
+from kvorum.storage.blocks import storage_daemon
 from kvorum.storage.kinds.restic.repository import Snapshot
 from kvorum.store import Store
 

@@ -5,23 +5,23 @@ from __future__ import annotations
 from dataclasses import replace
 from pathlib import Path
 
+from kvorum.api.declaration import Context, TaskLog, Work
 from kvorum.backup.damage import noting_damage
 from kvorum.backup.restore.remote import RemoteArchives
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.worker.jobs import Archive
-from kvorum.container.inside.backups import is_tar
 from kvorum.core.errors import ParameterError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config.references import own_volumes
-from kvorum.guests.gate import Kind
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Context, TaskLog, Work
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.clone.template import Templates
-from kvorum.operations.cluster_options import mac_prefix
-from kvorum.operations.rate import rate_kib_s
-from kvorum.operations.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
-from kvorum.operations.rights import (
+from kvorum.guests.container.inside.backups import is_tar
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config.references import own_volumes
+from kvorum.guests.model.gate import Kind
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.clone.template import Templates
+from kvorum.guests.operations.cluster_options import mac_prefix
+from kvorum.guests.operations.rate import rate_kib_s
+from kvorum.guests.operations.restoring import RestoreOptions, Restoring, identity_of_backup, locate_archive
+from kvorum.guests.operations.rights import (
     Request,
     allowed_tags,
     check_rights,
@@ -29,8 +29,8 @@ from kvorum.operations.rights import (
     kept_for_root,
     restored_filter,
 )
-from kvorum.operations.snapshots import undo
-from kvorum.operations.volumes.preconditions import unless_slow
+from kvorum.guests.operations.snapshots import undo
+from kvorum.guests.operations.volumes.preconditions import unless_slow
 from kvorum.storage import Storages, identities
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.prune import is_of_container

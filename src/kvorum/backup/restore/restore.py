@@ -19,7 +19,8 @@ from pathlib import Path
 
 from msgspec import structs
 
-from kvorum.access import put_in_pool, read_users
+from kvorum.api.access import put_in_pool, read_users
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.archive.windows import NO_RANDOM_ACCESS
 from kvorum.backup.damage import note_damage
 from kvorum.backup.errors import BackupError, DamagedSource
@@ -30,35 +31,34 @@ from kvorum.backup.restore.resuming import LiveRestores
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Archive, Content, Extract, Extracted, Notice, Progress, RawDisk
 from kvorum.backup.worker.jobs import Disk as ArchivedDisk
-from kvorum.blocks import storage_daemon
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail, step
-from kvorum.guests import firewall, replaced_disks, windows_passwords
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import Disk
-from kvorum.guests.config.drives import free_key
-from kvorum.guests.config.references import own_volumes, volume_references
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import TaskLog
-from kvorum.lifecycle import power
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations import beside
-from kvorum.operations.destroy import Removal
-from kvorum.operations.restoring import RestoreOptions
-from kvorum.operations.snapshots import undo
-from kvorum.operations.volumes.creation import MAC_PREFIX
-from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
+from kvorum.guests.lifecycle import power
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import firewall, replaced_disks, windows_passwords
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import Disk
+from kvorum.guests.model.config.drives import free_key
+from kvorum.guests.model.config.references import own_volumes, volume_references
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations import beside
+from kvorum.guests.operations.destroy import Removal
+from kvorum.guests.operations.restoring import RestoreOptions
+from kvorum.guests.operations.snapshots import undo
+from kvorum.guests.operations.volumes.creation import MAC_PREFIX
+from kvorum.guests.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
+from kvorum.guests.vm.cloudinit.drive import allocate_drive
 from kvorum.storage import Source, StorageError, StorageKind, Storages
+from kvorum.storage.blocks import storage_daemon
 from kvorum.storage.images.protocol import has_file
 from kvorum.storage.kinds.restic.repository import Snapshot
 from kvorum.storage.opened import OpenVolume
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Need, Room
-from kvorum.vm.cloudinit.drive import allocate_drive
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,7 +22,9 @@ from typing import Any
 
 import msgspec
 
-from kvorum.access import put_in_pool
+from kvorum.api.access import put_in_pool
+from kvorum.api.declaration import TaskLog, Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.restore.live import LiveRestore, Overlay, Record, can_be_mirrored, save
 from kvorum.backup.restore.plan import ArchiveDisk
@@ -32,22 +34,20 @@ from kvorum.core.errors import KvorumError, OutcomeUnknown, ParameterError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Intent, IntentLog
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Thing
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
-from kvorum.guests.config.references import replaced
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import TaskLog, Work
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time.scratch import folder_on
-from kvorum.operations.restoring import RestoreOptions
-from kvorum.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config.references import replaced
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.point_in_time.scratch import folder_on
+from kvorum.guests.operations.restoring import RestoreOptions
+from kvorum.guests.operations.volumes.unfinished import CREATE_LOCK, Unfinished, VolumeOperation
 from kvorum.storage import StorageError, StorageKind, Storages, backup_readers
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.space import Room
-from kvorum.tasks import TaskRunner
 
 MAX_FAILURES = 3
 """Each attempt may boot the VM, so their number is limited."""

@@ -15,6 +15,7 @@ from typing import Any, cast
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.errors import BackupError
 from kvorum.core import durable
 from kvorum.core.guest_errors import GuestError
@@ -22,10 +23,9 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import IntentLog
 from kvorum.core.reconciler import until
 from kvorum.core.recovery import DaemonLog, Pending
-from kvorum.guests.gate import Origin
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.destroy import Removal
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Origin
+from kvorum.guests.operations.destroy import Removal
 
 AGENT_DEADLINE_S = 600.0
 READ_DEADLINE_S = 180.0

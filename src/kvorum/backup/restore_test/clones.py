@@ -6,11 +6,11 @@ import re
 from collections.abc import Collection
 
 from kvorum.backup.restore_test.isolation import has_external_effects
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.vm_config import VmConfig
-from kvorum.guests.vm_config.machine import boot_order
-from kvorum.operations.clone import plan
-from kvorum.operations.clone.plan import CloneOptions
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.model.vm_config.machine import boot_order
+from kvorum.guests.operations.clone import plan
+from kvorum.guests.operations.clone.plan import CloneOptions
 
 _OMITTED_KEYS = re.compile(r"(ipconfig|unused)\d+|watchdog")
 

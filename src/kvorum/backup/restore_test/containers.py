@@ -4,18 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Mapping
 
+from kvorum.api.declaration import Context, TaskLog
 from kvorum.backup.errors import BackupError
-from kvorum.container import inside
-from kvorum.container.inside import backups
 from kvorum.core.errors import Failure
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.container_config import ContainerConfig, program_lines
-from kvorum.interface import Context, TaskLog
-from kvorum.operations.container.creation import Plan
-from kvorum.operations.container.restore import open_backup, usable_storages
-from kvorum.operations.container.restore_plan import plan_of
-from kvorum.operations.rate import RateLimiter, rate_kib_s
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.container import inside
+from kvorum.guests.container.inside import backups
+from kvorum.guests.model.container_config import ContainerConfig, program_lines
+from kvorum.guests.operations.container.creation import Plan
+from kvorum.guests.operations.container.restore import open_backup, usable_storages
+from kvorum.guests.operations.container.restore_plan import plan_of
+from kvorum.guests.operations.rate import RateLimiter, rate_kib_s
+from kvorum.guests.operations.restoring import RestoreOptions
 
 _KEPT = frozenset({
     "arch", "cmode", "console", "cores", "cpulimit", "cpuunits", "entrypoint", "env", "memory", "ostype",

@@ -13,8 +13,8 @@ from collections.abc import Collection, Iterable
 from dataclasses import replace
 from typing import TYPE_CHECKING
 
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.vm_config.machine import boot_order
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.vm_config.machine import boot_order
 from kvorum.storage import Volume, prune
 
 if TYPE_CHECKING:

@@ -8,6 +8,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 
+from kvorum.api.declaration import Context, TaskLog
 from kvorum.backup.errors import BackupError, DamagedSource
 from kvorum.backup.restore.restore import Prepared, Restores
 from kvorum.backup.restore_test import boot, containers
@@ -17,16 +18,15 @@ from kvorum.core import node_memory, task_lines
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guest_checks import trial
-from kvorum.guests import checks
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.gate import Origin
-from kvorum.guests.vm_config import VmConfig
-from kvorum.interface import Context, TaskLog
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.container.creation import Creation, Plan
-from kvorum.operations.destroy import Removal
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.checks import trial
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import checks
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.gate import Origin
+from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.operations.container.creation import Creation, Plan
+from kvorum.guests.operations.destroy import Removal
+from kvorum.guests.operations.restoring import RestoreOptions
 from kvorum.storage import Storages, Volume, backup_news, prune
 from kvorum.storage.kinds.restic.repository import Snapshot
 

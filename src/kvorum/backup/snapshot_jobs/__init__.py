@@ -9,9 +9,9 @@ They choose their guests as backup jobs do, and have the same rules of retention
 its own guests. A snapshot names its job in its own section, so it expires wherever its guest has moved.
 """
 
+from kvorum.api.tasks.scheduler import jobs_of_type
 from kvorum.core.sections import Section
 from kvorum.store import Store
-from kvorum.tasks.scheduler import jobs_of_type
 
 JOB_TYPE = "snapshot"
 RULES_KEY = "prune-snapshots"

@@ -7,9 +7,9 @@ from collections.abc import Callable, Iterable, Set
 from dataclasses import dataclass
 
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, View
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS, parse_size
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS, parse_size
 from kvorum.storage import Storages
 from kvorum.storage.model import SnapshotBy
 

@@ -5,9 +5,9 @@ from __future__ import annotations
 import datetime
 from collections.abc import Mapping
 
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.keep import periods
+from kvorum.core.keep import periods
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
 from kvorum.storage import prune
 
 DEFAULT_RULES = "keep-last=3,keep-hourly=24,keep-daily=7"

@@ -14,6 +14,10 @@ from collections.abc import AsyncIterator, Collection, Mapping, Set
 from functools import partial
 from pathlib import Path
 
+from kvorum.api.declaration import ROOT, TaskLog, Work
+from kvorum.api.tasks import TaskRunner
+from kvorum.api.tasks.schedule import enabled
+from kvorum.api.tasks.scheduler import FILE, LocalJobStateStore, Scheduler
 from kvorum.backup.jobs import watch
 from kvorum.backup.snapshot_jobs import JOB_TYPE, RULES_KEY, obstacles, retention, snapshot_jobs
 from kvorum.backup.snapshot_jobs.obstacles import Obstacles
@@ -21,23 +25,19 @@ from kvorum.backup.snapshot_jobs.record import GuestRecord, Records
 from kvorum.core import clock, reconciler
 from kvorum.core.errors import KvorumError, NoQuorum
 from kvorum.core.guest_errors import GuestError, GuestLocked
+from kvorum.core.keep import rules as keep_rules
+from kvorum.core.keep.permit import Thing
 from kvorum.core.problems import Problem
 from kvorum.core.reconciler import TICK_S, Reconciler, Signal
 from kvorum.core.sections import Section
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.gate import Kind, Operation, Participant
-from kvorum.guests.registry import SUSPENDED
-from kvorum.interface import ROOT, TaskLog, Work
-from kvorum.keep import rules as keep_rules
-from kvorum.keep.permit import Thing
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots.snapshots import Snapshots
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.gate import Kind, Operation, Participant
+from kvorum.guests.model.registry import SUSPENDED
+from kvorum.guests.operations.snapshots.snapshots import Snapshots
 from kvorum.store import rescue_marker, restore_marker
 from kvorum.store.file_checks import FileChecks
-from kvorum.tasks import TaskRunner
-from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import FILE, LocalJobStateStore, Scheduler
 
 CHECK = "snapshot-jobs"
 TASK = "snapshotjob"

@@ -6,10 +6,10 @@ import fnmatch
 from collections.abc import Collection
 
 from kvorum.backup.errors import BackupError
-from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog
 from kvorum.core.task_lines import detail
-from kvorum.guests.container_config import ROOT, ContainerConfig, Source
+from kvorum.guests.model.container_config import ROOT, ContainerConfig, Source
 
 STANDARD_EXCLUDES = ("/tmp/?*", "/var/tmp/?*", "/var/run/?*.pid")  # noqa: S108
 

@@ -11,44 +11,44 @@ from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial
 
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs.overdue import BackupState
 from kvorum.backup.jobs.watch import last_backups
-from kvorum.backup.places.model import Place
-from kvorum.backup.places.pruner import Pruner
+from kvorum.backup.options import BackupOptions, notes
+from kvorum.backup.place import Place
+from kvorum.backup.pruning.pruner import Pruner
 from kvorum.backup.restore.plan import CONFIG, FIREWALL
 from kvorum.backup.vzdump import containers, room
 from kvorum.backup.vzdump.hold import Hold, Holds
 from kvorum.backup.vzdump.hook import HookScript
-from kvorum.backup.vzdump.options import BackupOptions, notes
 from kvorum.backup.vzdump.report import InfoLog, ProgressLines, duration
 from kvorum.backup.vzdump.targets import File, Target, backup_storage, directory_of, target_of
 from kvorum.backup.vzdump.throttle import Throttle, regulate
 from kvorum.backup.worker import client
 from kvorum.backup.worker.jobs import Disk as PackedDisk
 from kvorum.backup.worker.jobs import Packed, Writing
-from kvorum.blocks.nbd import NbdError
-from kvorum.container.inside import archives, backups
-from kvorum.container.volumes.views import Export, View, Views
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import FIREWALL_FILE, GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
-from kvorum.guests import disk_ids
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.devices import render_size
-from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.configs import parse_config
-from kvorum.guests.container_config import ContainerConfig, Mount
-from kvorum.guests.firewall import for_backup
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.disk_faults import known_damage
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import PointInTime, PointsInTime
+from kvorum.guests.container.inside import archives, backups
+from kvorum.guests.container.volumes.views import Export, View, Views
+from kvorum.guests.lifecycle.disk_faults import known_damage
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.config import Disk, GuestConfig
+from kvorum.guests.model.config.devices import render_size
+from kvorum.guests.model.config.drives import is_cloudinit
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.container_config import ContainerConfig, Mount
+from kvorum.guests.model.firewall import for_backup
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.operations.point_in_time import PointInTime, PointsInTime
 from kvorum.storage import Volume, identities, pin_limit
 from kvorum.storage.backups_only import BackupStorage
+from kvorum.storage.blocks.nbd import NbdError
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.storage.model import Made
 from kvorum.storage.space import Need

@@ -20,9 +20,9 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import Intent, IntentLog
 from kvorum.core.reconciler import until
 from kvorum.core.recovery import DaemonLog, Pending, Urgency
-from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin
-from kvorum.lifecycle import next_start
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle import next_start
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import BACKUP_LOCK, Kind, Operation, Origin
 from kvorum.storage import Storages
 from kvorum.storage.host import programs
 

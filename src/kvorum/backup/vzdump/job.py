@@ -12,15 +12,16 @@ from functools import partial
 from pathlib import Path
 from typing import Protocol
 
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.cluster_settings import ClusterSettings
 from kvorum.backup.errors import BackupError
 from kvorum.backup.jobs.overdue import Failure
-from kvorum.backup.places.model import Place
+from kvorum.backup.options import BackupOptions
+from kvorum.backup.place import Place
 from kvorum.backup.vzdump import report
 from kvorum.backup.vzdump.guest import GuestBackups
 from kvorum.backup.vzdump.hook import HookScript
 from kvorum.backup.vzdump.notice import Recipients, Result, Scope
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.backup.vzdump.report import InfoLog, clock_time
 from kvorum.backup.vzdump.reporter import BackupReporter
 from kvorum.backup.vzdump.runs import Run, Runs
@@ -31,8 +32,7 @@ from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.current_task import current_upid
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.storage.host import programs
 
 LOG_DEADLINE_S = 10.0

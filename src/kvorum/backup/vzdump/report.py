@@ -6,10 +6,10 @@ import time
 from collections.abc import Callable
 from dataclasses import dataclass
 
+from kvorum.api.declaration import TaskLog
+from kvorum.api.tasks.log_file import one_line
 from kvorum.backup.worker.jobs import Notice, Packed, Progress
 from kvorum.core.task_lines import detail, prefixed
-from kvorum.interface import TaskLog
-from kvorum.tasks.log_file import one_line
 
 _GIB, _MIB = 1 << 30, 1 << 20
 LOG_EVERY_S = 10.0

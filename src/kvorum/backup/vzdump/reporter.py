@@ -10,19 +10,19 @@ from collections.abc import Callable, Mapping, Sequence
 from msgspec import UNSET, UnsetType
 from msgspec.structs import replace
 
+from kvorum.api.tasks.log_file import one_line
 from kvorum.backup.jobs import backup_jobs
 from kvorum.backup.jobs.overdue import FILE, BackupState, Failure, decode, encode, leaps_after
 from kvorum.backup.jobs.watch import last_backups
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.vzdump.defaults import DefaultsFile
 from kvorum.backup.vzdump.notice import Recipients, Result, Scope, event
-from kvorum.backup.vzdump.options import BackupOptions
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import named
 from kvorum.core.sections import Section
-from kvorum.guests.registry import containers
+from kvorum.guests.model.registry import containers
 from kvorum.notifications.notifier import Notifier
 from kvorum.store import Edit, Store, edit_files
-from kvorum.tasks.log_file import one_line
 
 log = logging.getLogger(__name__)
 MAX_REASON = 400

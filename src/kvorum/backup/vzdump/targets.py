@@ -14,18 +14,18 @@ from pathlib import Path
 from msgspec.structs import asdict
 from msgspec.structs import replace as replace_fields
 
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.damage import note_damage
 from kvorum.backup.errors import BackupError, DamagedSource
-from kvorum.backup.vzdump.options import BackupOptions
+from kvorum.backup.options import BackupOptions
 from kvorum.backup.worker.jobs import Disk, Pack, Packed, PackFiles, Save, Send, Writing
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Thing
 from kvorum.core.reconciler import until
-from kvorum.interface import TaskLog
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
 from kvorum.storage import StorageError, StorageKind, Storages, Volume
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.errors import NoSpace

@@ -20,8 +20,8 @@ from typing import NamedTuple
 from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.reconciler import until
-from kvorum.operations.point_in_time import PointInTime
-from kvorum.qemu.qmp import Monitor
+from kvorum.guests.operations.point_in_time import PointInTime
+from kvorum.guests.qemu.qmp import Monitor
 
 WORK_S = 0.2
 """The length of a work period, in seconds.

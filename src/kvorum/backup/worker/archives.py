@@ -17,8 +17,8 @@ from kvorum.backup.errors import BackupError
 from kvorum.backup.worker.jobs import Content, Disk, Extract, Extracted, Notice, Progress, RawDisk, Serving
 from kvorum.backup.worker.raw_disk import RawWriter
 from kvorum.backup.worker.writeback import Writeback
-from kvorum.blocks.nbd import NbdClient, NbdError
-from kvorum.qemu.transport.file import ServedFile
+from kvorum.guests.qemu.transport.file import ServedFile
+from kvorum.storage.blocks.nbd import NbdClient, NbdError
 
 REPORT_EVERY_S = 1.0
 SendReport = Callable[[Progress | Notice | Serving], None]

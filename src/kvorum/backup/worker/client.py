@@ -30,11 +30,11 @@ from kvorum.backup.worker.jobs import (
     Serving,
     Writing,
 )
-from kvorum.blocks.nbd import NbdError
 from kvorum.core import programs
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.programs import PIPE, Process
+from kvorum.storage.blocks.nbd import NbdError
 from kvorum.storage.kinds.restic.repository import Snapshot
 
 INSPECT_DEADLINE_S = 30.0
@@ -142,7 +142,7 @@ async def _worker(job: Job) -> AsyncIterator[Process]:
         *_namespace_prefix(job),
         "setpriv",
         "--pdeathsig=CONT",
-        *programs.worker("kvorum.backup.worker"),
+        *programs.worker("kvorum.backup.worker_main"),
     ]
     environment = programs.in_english(**programs.reusing_memory(32, 128))
     async with Process(command, _MAX_LINE_BYTES, stdin=PIPE, env=environment) as process:

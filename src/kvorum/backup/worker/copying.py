@@ -17,7 +17,7 @@ from kvorum.backup.worker.jobs import CopyFile, Packed
 from kvorum.backup.worker.packing import create_private_file, publish
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.backup.worker.writeback import Writeback
-from kvorum.container.inside.backups import is_tar
+from kvorum.guests.container.inside.backups import is_tar
 
 _PART_BYTES = 1 << 20
 _TAR_END = bytes(1024)

@@ -8,7 +8,7 @@ from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.pieces import PIECE_BYTES, overlapped_pieces, piece_size
 from kvorum.backup.worker.jobs import SUMS_EXPORT, Exported
 from kvorum.backup.worker.pieced import PiecedBackup
-from kvorum.blocks.nbd import NbdClient, NbdError
+from kvorum.storage.blocks.nbd import NbdClient, NbdError
 
 
 class ExportedBackup(PiecedBackup):

@@ -7,10 +7,10 @@ from typing import Literal
 
 import msgspec
 
-from kvorum.blocks.block_set import BlockSet
-from kvorum.blocks.nbd import Extent, NbdClient
-from kvorum.blocks.nbd_handshake import ALLOCATION
-from kvorum.qemu.transport.file import ServedFile
+from kvorum.guests.qemu.transport.file import ServedFile
+from kvorum.storage.blocks.block_set import BlockSet
+from kvorum.storage.blocks.nbd import Extent, NbdClient
+from kvorum.storage.blocks.nbd_handshake import ALLOCATION
 from kvorum.storage.kinds.pbs import catalog as pbs
 from kvorum.storage.kinds.pbs.keys import Key
 from kvorum.storage.kinds.restic.repository import Repository, Snapshot

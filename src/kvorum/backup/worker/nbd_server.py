@@ -14,7 +14,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterable, Mapping
 
 from kvorum.backup.errors import BackupError
-from kvorum.blocks.nbd_handshake import ALLOCATION_ID, offer_exports, receive_exactly
+from kvorum.storage.blocks.nbd_handshake import ALLOCATION_ID, offer_exports, receive_exactly
 
 _REQUEST = struct.Struct(">IHHQQI")
 _REQUEST_MAGIC, _SIMPLE_MAGIC, _CHUNK_MAGIC = 0x25609513, 0x67446698, 0x668E33EF

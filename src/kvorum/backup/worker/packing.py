@@ -25,8 +25,8 @@ from kvorum.backup.worker.archives import Pace, SendReport, Step, announce_searc
 from kvorum.backup.worker.jobs import Disk, Pack, Packed
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.backup.worker.writeback import Writeback
-from kvorum.blocks.nbd import NbdClient
 from kvorum.core import durable
+from kvorum.storage.blocks.nbd import NbdClient
 
 _READ_BYTES = 16 * CLUSTER_BYTES
 

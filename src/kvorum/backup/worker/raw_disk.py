@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 
-from kvorum.blocks.nbd import NbdError
+from kvorum.storage.blocks.nbd import NbdError
 
 
 class RawWriter:

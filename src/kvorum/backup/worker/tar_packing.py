@@ -16,10 +16,10 @@ from kvorum.backup.worker.jobs import Notice, Packed, PackFiles
 from kvorum.backup.worker.packing import create_private_file, publish
 from kvorum.backup.worker.priority import yield_to_guests
 from kvorum.backup.worker.writeback import Writeback
-from kvorum.container.inside import backups
-from kvorum.container.inside.tar_messages import Messages
 from kvorum.core import sandbox
 from kvorum.core.programs import BlockingProcess
+from kvorum.guests.container.inside import backups
+from kvorum.guests.container.inside.tar_messages import Messages
 
 _PART_BYTES = 4 << 20
 

@@ -7,7 +7,7 @@ from typing import Any
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.human import size
-from kvorum.protection.wording import sentence
+from kvorum.monitoring.verdict.wording import sentence
 
 _PARTS = {"replica": "replica", "ha": "HA", "backup": "backup"}
 _STATES = {

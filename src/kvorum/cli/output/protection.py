@@ -7,7 +7,7 @@ from typing import Any
 
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.links import columns
-from kvorum.protection.wording import brief, paragraph
+from kvorum.monitoring.verdict.wording import brief, paragraph
 
 
 def listing(value: object, presentation: Presentation) -> str:

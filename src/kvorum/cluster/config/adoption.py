@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 
-from kvorum.corosync import Configuration, Running
+from kvorum.store.corosync import Configuration, Running
 
 MAX_IN_A_ROW = 5
 

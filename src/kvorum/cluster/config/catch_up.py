@@ -14,6 +14,7 @@ import math
 import time
 from collections.abc import Callable
 
+from kvorum.api.declaration import Peers
 from kvorum.cluster.config.local import LocalConfiguration
 from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.host import Host
@@ -22,9 +23,8 @@ from kvorum.cluster.links.pending_change import FILE as LINK_CHANGE
 from kvorum.cluster.links.pending_change import PendingLinkChange
 from kvorum.cluster.links.readdress import is_temporarily_removed
 from kvorum.core.errors import KvorumError
-from kvorum.corosync import Configuration, DocumentError
-from kvorum.interface import Peers
 from kvorum.store import Store
+from kvorum.store.corosync import Configuration, DocumentError
 
 MAX_STARTS = 6
 """The maximum number of attempts to start Corosync with a version of corosync.conf that is on trial.

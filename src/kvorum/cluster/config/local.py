@@ -18,8 +18,8 @@ from kvorum.cluster.config.rollback import Trial
 from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.core import durable
-from kvorum.corosync import Configuration, DocumentError
 from kvorum.store import Store
+from kvorum.store.corosync import Configuration, DocumentError
 
 _logger = logging.getLogger(__name__)
 

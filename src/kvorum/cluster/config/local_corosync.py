@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 
 from kvorum.cluster.config.rollback import CorosyncState
-from kvorum.cluster.status import read_cluster_view
+from kvorum.cluster.status.reading import read_cluster_view
 from kvorum.core.errors import KvorumError
-from kvorum.corosync import Cfg, Cmap, CorosyncBusy, CorosyncError, CorosyncGone, Running
-from kvorum.corosync.connection import connected
+from kvorum.store.corosync import Cfg, Cmap, CorosyncBusy, CorosyncError, CorosyncGone, Running
+from kvorum.store.corosync.connection import connected
 
 RELOAD_S = 10.0
 """Seconds for which a reload is retried while Corosync is busy."""

@@ -20,8 +20,8 @@ from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.cluster.leave import removed
 from kvorum.core.errors import KvorumError
-from kvorum.corosync import Configuration, Running
 from kvorum.store import Store
+from kvorum.store.corosync import Configuration, Running
 from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY, parse_config_version
 
 RUNS_KEY = "corosync-config-runs"

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from kvorum.cluster.config.adoption import MAX_IN_A_ROW, AutoVersionRecord
 from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.core.errors import Conflict
-from kvorum.corosync import Configuration, DocumentError
 from kvorum.store import Expect, File, Store, Write
+from kvorum.store.corosync import Configuration, DocumentError
 from kvorum.store.fuse.corosync_conf import REFUSED, REFUSED_SECONDS
 
 WRITTEN_KEY = "corosync-config-written"

@@ -4,7 +4,7 @@ A new version is "on trial" until this decision is made. Each node decides on it
 partition see the same members and so decide alike.
 
 A node rolls back only if its partition had a majority under the old version, but has none under the new
-version. This is safe because of a rule in ``kvorum.corosync.judgement``: a new version is only accepted if
+version. This is safe because of a rule in ``store.corosync.judgement``: a new version is only accepted if
 every new majority overlaps every old majority. This partition is an old majority, and no other partition
 overlaps it. So no other partition can have quorum under the new version.
 
@@ -19,7 +19,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from enum import Enum
 
-from kvorum.corosync import Configuration
+from kvorum.store.corosync import Configuration
 
 ROLLBACK_AFTER_S = 20.0
 """A node rolls a new corosync.conf back after it has waited this many seconds for quorum."""

@@ -22,6 +22,7 @@ from collections.abc import Awaitable, Callable
 from dataclasses import replace
 from pathlib import Path
 
+from kvorum.api.declaration import Peers
 from kvorum.cluster.config.adoption import replacement_for_refused
 from kvorum.cluster.config.catch_up import CatchingUp, is_renamed
 from kvorum.cluster.config.local import LocalConfiguration
@@ -36,11 +37,10 @@ from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler, until
-from kvorum.corosync import Configuration, Running, judge
-from kvorum.corosync.events import CorosyncEvents
-from kvorum.corosync.fixed import changed_addresses
-from kvorum.interface import Peers
 from kvorum.store import File, Store
+from kvorum.store.corosync import Configuration, Running, judge
+from kvorum.store.corosync.events import CorosyncEvents
+from kvorum.store.corosync.fixed import changed_addresses
 from kvorum.store.fuse.corosync_conf import REFUSED, RUNNING_VERSION_KEY, parse_config_version
 
 VERSION_KEY = RUNNING_VERSION_KEY

@@ -32,10 +32,10 @@ from kvorum.cluster.saga import C, Journal, Plan, State, Step, carry_out, interr
 from kvorum.cluster.votes.quorum_wait import wait_quorate
 from kvorum.core.errors import AuthenticationError, Conflict, KvorumError, Unreachable
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration
 from kvorum.storage import Storages
 from kvorum.store import Delete, Expect, Store, Write, edit_files
 from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store.corosync import Configuration
 
 QUORUM_WAIT_S = 60.0
 CONFIGURATION = "corosync.conf"

@@ -11,17 +11,17 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 
-from kvorum.access import read_users
+from kvorum.api.access import read_users
+from kvorum.api.tasks.scheduler import FILE as JOBS
 from kvorum.backup import snapshot_jobs
 from kvorum.backup.jobs import JOB_TYPE
 from kvorum.core import sections
 from kvorum.core.guest_types import named
-from kvorum.guests import checks, firewall, waivers
+from kvorum.guests.model import checks, firewall, waivers
 from kvorum.storage import StorageConfig, StorageEntry, identities
 from kvorum.storage.kinds.pbs import keyring
 from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
 from kvorum.store import Store
-from kvorum.tasks.scheduler import FILE as JOBS
 
 _VOLUME = re.compile(
     r"^(?:(?:ide|sata|scsi|virtio|efidisk|tpmstate|unused|mp)\d+|vmstate|rootfs):"

@@ -12,17 +12,17 @@ from dataclasses import replace
 
 import msgspec
 
-from kvorum.access.files import user_cfg
-from kvorum.access.files.user_cfg import Pool, UserConfig
+from kvorum.api.access.files import user_cfg
+from kvorum.api.access.files.user_cfg import Pool, UserConfig
+from kvorum.api.tasks.scheduler import FILE as JOBS
+from kvorum.api.tasks.scheduler import GUARDS
 from kvorum.backup.guest_jobs import GUEST_JOBS
 from kvorum.backup.jobs import coverage, owners
 from kvorum.core.sections import Section, SectionFile
-from kvorum.guests.registry import owners as nodes_of
+from kvorum.guests.model.registry import owners as nodes_of
 from kvorum.storage import StorageConfig
 from kvorum.storage.config import FILE as STORAGES
 from kvorum.store import Edit, Store
-from kvorum.tasks.scheduler import FILE as JOBS
-from kvorum.tasks.scheduler import GUARDS
 
 _NOTE = "jobs and pools"
 

@@ -16,7 +16,7 @@ import re
 from collections.abc import Mapping, Sequence
 from ipaddress import IPv4Interface, IPv6Interface, ip_address
 
-from kvorum.cluster.join.admission import (
+from kvorum.cluster.admission import (
     JOIN_API_VERSION,
     address_refusals,
     clock_refusals,
@@ -24,9 +24,9 @@ from kvorum.cluster.join.admission import (
     link_mismatch_message,
     version_refusals,
 )
-from kvorum.cluster.join.link_options import Link
 from kvorum.cluster.join.reachability import Ring, reach_refusals, silent_links
 from kvorum.cluster.join.remote import PORT, RemoteNode
+from kvorum.cluster.link_options import Link
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError

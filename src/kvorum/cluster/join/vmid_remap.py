@@ -24,7 +24,7 @@ from kvorum.core import plain_text
 from kvorum.core.errors import Conflict
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests import firewall
+from kvorum.guests.model import firewall
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.names import owner
 from kvorum.storage.roles.allocation import Allocation

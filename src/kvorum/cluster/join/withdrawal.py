@@ -16,7 +16,7 @@ from typing import Protocol
 
 from kvorum.core import durable
 from kvorum.core.errors import AuthenticationError, KvorumError
-from kvorum.corosync import Configuration, DocumentError
+from kvorum.store.corosync import Configuration, DocumentError
 
 RETRY_FOR_S = 86_400.0
 """For how many seconds this node keeps asking a cluster to undo this node's failed join.

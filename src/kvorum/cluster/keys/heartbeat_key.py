@@ -19,8 +19,8 @@ import secrets
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import until
-from kvorum.corosync import Configuration
 from kvorum.store import Delete, Expect, File, Store, Write
+from kvorum.store.corosync import Configuration
 
 KEY = "priv/ha.key"
 NEXT_KEY = "priv/ha.key.next"

@@ -11,7 +11,7 @@ from dataclasses import dataclass
 
 from kvorum.core.errors import unknown_node
 from kvorum.core.guest_types import GuestType, named
-from kvorum.corosync import Configuration
+from kvorum.store.corosync import Configuration
 
 
 @dataclass(frozen=True, slots=True)

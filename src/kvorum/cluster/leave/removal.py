@@ -12,9 +12,9 @@ from kvorum.cluster.leave.removed import Removed
 from kvorum.cluster.qdevice.device import mismatch_warning
 from kvorum.core.errors import Conflict
 from kvorum.core.guest_types import GuestType
-from kvorum.corosync import Configuration
 from kvorum.store import Delete, Edit, Store, edit_files
 from kvorum.store.cluster_files import ClusterFiles, RemovedGuest, RemovedNode
+from kvorum.store.corosync import Configuration
 
 
 @dataclass(frozen=True, slots=True)

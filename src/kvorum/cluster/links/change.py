@@ -22,7 +22,7 @@ from collections.abc import Mapping, Set
 from dataclasses import asdict, dataclass, field, replace
 
 from kvorum.core.errors import unknown_node
-from kvorum.corosync import MAX_LINKS, Configuration
+from kvorum.store.corosync import MAX_LINKS, Configuration
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,6 +12,7 @@ import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Mapping
 
+from kvorum.api.declaration import Peers
 from kvorum.cluster.join.create_join import CONFIGURATION, Log
 from kvorum.cluster.links import readdress
 from kvorum.cluster.links.change import Change, recovery_change, refusals
@@ -24,9 +25,8 @@ from kvorum.core import clock
 from kvorum.core.errors import Conflict, KvorumError, OutcomeUnknown
 from kvorum.core.reconciler import until
 from kvorum.core.recovery import Finisher, Pending
-from kvorum.corosync import Configuration, judge
-from kvorum.interface import Peers
 from kvorum.store import Delete, Expect, File, Operation, Store, Write
+from kvorum.store.corosync import Configuration, judge
 
 CONNECT_S = 15.0
 """Seconds in which all nodes have to connect over the new addresses."""

@@ -22,7 +22,7 @@ from collections.abc import Mapping, Set
 from dataclasses import asdict, dataclass, field, replace
 
 from kvorum.cluster.links.change import Change, addresses_of
-from kvorum.corosync import Configuration, ConfiguredNode, judge
+from kvorum.store.corosync import Configuration, ConfiguredNode, judge
 
 LINK = 0
 _NO_NODE = ConfiguredNode("", 0, 0, {})

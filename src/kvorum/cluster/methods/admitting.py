@@ -12,14 +12,15 @@ import contextlib
 import time
 from dataclasses import replace
 
+from kvorum.api.declaration import Context, RootOnly, method
 from kvorum.cluster import planned
+from kvorum.cluster.admission import Admission, admit
 from kvorum.cluster.config.followed import wait_until_applied
-from kvorum.cluster.join.admission import Admission, admit
 from kvorum.cluster.join.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.join.guest_import import clashes, read_import, with_storages
 from kvorum.cluster.join.join_token import FILE, Tokens
-from kvorum.cluster.join.link_options import addresses
 from kvorum.cluster.leave.removal import own_fingerprint
+from kvorum.cluster.link_options import addresses
 from kvorum.cluster.methods.models import Added, AddNode, configured
 from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.cluster.qdevice.device import mismatch_warning
@@ -27,8 +28,7 @@ from kvorum.core import clock
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.reconciler import until
-from kvorum.guests import checks, firewall, waivers
-from kvorum.interface import Context, RootOnly, method
+from kvorum.guests.model import checks, firewall, waivers
 from kvorum.storage import identities
 from kvorum.store import Expect, MakeDirectory, Operation, Store, Write
 

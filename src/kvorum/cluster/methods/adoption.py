@@ -14,17 +14,7 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.join.create_join import CONFIGURATION
-from kvorum.cluster.quorum import Shape
-from kvorum.cluster.votes import rescued_guests
-from kvorum.cluster.votes.borrowed_votes import BorrowedVotes, stranded
-from kvorum.cluster.votes.current import present_shape
-from kvorum.cluster.votes.forced_quorum import without_absent_nodes
-from kvorum.cluster.votes.rescue_plan import RescuePlan, plan_rescue
-from kvorum.core.errors import Conflict, DeadlineExceeded, NoQuorum, OutcomeUnknown, ParameterError
-from kvorum.core.reconciler import until
-from kvorum.guests.registry import owners
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -35,6 +25,16 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.cluster.borrowed_votes import BorrowedVotes, stranded
+from kvorum.cluster.join.create_join import CONFIGURATION
+from kvorum.cluster.quorum import Shape
+from kvorum.cluster.status.current import present_shape
+from kvorum.cluster.votes import rescued_guests
+from kvorum.cluster.votes.forced_quorum import without_absent_nodes
+from kvorum.cluster.votes.rescue_plan import RescuePlan, plan_rescue
+from kvorum.core.errors import Conflict, DeadlineExceeded, NoQuorum, OutcomeUnknown, ParameterError
+from kvorum.core.reconciler import until
+from kvorum.guests.model.registry import owners
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.doubts import shared_with
 from kvorum.store import Store

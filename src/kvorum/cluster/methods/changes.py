@@ -9,11 +9,21 @@ from typing import cast
 
 from pydantic import Field
 
+from kvorum.api.declaration import (
+    Command,
+    Context,
+    LoggedIn,
+    NodeOnly,
+    Parameters,
+    Peers,
+    Vmid,
+    Where,
+    method,
+)
+from kvorum.api.declaration.on_behalf import OnBehalf, on_behalf_of
 from kvorum.cluster import changes
 from kvorum.cluster.changes import Change
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Command, Context, LoggedIn, NodeOnly, Parameters, Peers, Vmid, Where, method
-from kvorum.interface.on_behalf import OnBehalf, on_behalf_of
 from kvorum.store.cluster_files import ClusterFiles
 
 _ON_NODE = "/kvorum/nodes/{node}/changes"

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from typing import Annotated
 
-from kvorum.cluster.votes.current import configuration_of
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Context,
     Fields,
     NoParameters,
     Privilege,
     method,
 )
+from kvorum.cluster.status.current import configuration_of
+from kvorum.store.corosync import Configuration, ConfiguredNode
 
 AUDIT = Privilege("/", "Sys.Audit")
 

@@ -15,9 +15,7 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.join.create_join import CONFIGURATION
-from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Command,
     Context,
     NodeName,
@@ -27,6 +25,8 @@ from kvorum.interface import (
     Where,
     method,
 )
+from kvorum.cluster.join.create_join import CONFIGURATION
+from kvorum.core.errors import Conflict, ParameterError, PermissionDenied
 from kvorum.storage.kinds.pbs.keyring import is_key_file
 from kvorum.store import (
     ClusterLog,

@@ -4,8 +4,15 @@ from __future__ import annotations
 
 from typing import Annotated, TypedDict
 
+from kvorum.api.declaration import (
+    Command,
+    Context,
+    Fields,
+    NoParameters,
+    method,
+)
 from kvorum.cluster import planned
-from kvorum.cluster.join.admission import JOIN_API_VERSION
+from kvorum.cluster.admission import JOIN_API_VERSION
 from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.cluster.keys.node_files import node_fingerprint
 from kvorum.cluster.methods.corosync_conf import (
@@ -26,23 +33,16 @@ from kvorum.cluster.methods.models import (
     StatusRow,
     listed_node,
 )
-from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.quorum import Explanation, StoreAccess, explain
 from kvorum.cluster.quorum.cautions import Caution
 from kvorum.cluster.quorum.explanation import awaits_new_vote
 from kvorum.cluster.quorum.losses import Sets
-from kvorum.cluster.status import refused_edits
-from kvorum.cluster.votes.current import configuration_of, present_shape
+from kvorum.cluster.status.current import configuration_of, present_shape
+from kvorum.cluster.status.qdevice_guests import guest_at
+from kvorum.cluster.status.reading import refused_edits
 from kvorum.cluster.watch import report
-from kvorum.corosync import Configuration
-from kvorum.interface import (
-    Command,
-    Context,
-    Fields,
-    NoParameters,
-    method,
-)
 from kvorum.store import Store
+from kvorum.store.corosync import Configuration
 from kvorum.store.fuse.corosync_conf import REFUSED
 from kvorum.store.node_versions import node_versions
 

@@ -7,8 +7,16 @@ handles the request in the module ``admitting``, or in ``tokens`` if the join us
 
 from __future__ import annotations
 
-from kvorum.access import Authentication
-from kvorum.cluster.join.admission import (
+from kvorum.api.access import Authentication
+from kvorum.api.declaration import (
+    Command,
+    Context,
+    RootOnly,
+    TaskLog,
+    Work,
+    method,
+)
+from kvorum.cluster.admission import (
     JOIN_API_VERSION,
     create_refusals,
     format_refusals,
@@ -27,10 +35,10 @@ from kvorum.cluster.join.guest_import import (
     lost_storage_warnings,
 )
 from kvorum.cluster.join.join_token import new_secret, parse_token
-from kvorum.cluster.join.link_options import Link, addresses, priorities
 from kvorum.cluster.join.peer import RemotePeer, check_cluster, cluster_guests, default_links
 from kvorum.cluster.join.remote import RemoteNode, peer_fingerprint
 from kvorum.cluster.join.vmid_remap import Renumbering, draft, own_guests
+from kvorum.cluster.link_options import Link, addresses, priorities
 from kvorum.cluster.methods.models import (
     Create,
     Join,
@@ -49,18 +57,10 @@ from kvorum.core.errors import (
 from kvorum.core.guest_types import GuestType
 from kvorum.core.own_interfaces import own_interfaces
 from kvorum.core.task_lines import detail, result
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.interface import (
-    Command,
-    Context,
-    RootOnly,
-    TaskLog,
-    Work,
-    method,
-)
 from kvorum.storage import Storages
 from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 
 @method(

@@ -7,14 +7,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.config.followed import wait_until_applied
-from kvorum.cluster.join.create_join import Cluster
-from kvorum.cluster.keys.corosync_key import COPY, copy_key, renew_corosync_key
-from kvorum.cluster.keys.heartbeat_key import renew_heartbeat_key
-from kvorum.cluster.keys.renewed_keys import acme_warnings, custom_certificate_warnings, renew_keys
-from kvorum.cluster.methods.models import configured
-from kvorum.core.errors import KvorumError
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Command,
     Context,
     NodeName,
@@ -28,6 +21,13 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.cluster.config.followed import wait_until_applied
+from kvorum.cluster.corosync_key import COPY, copy_key, renew_corosync_key
+from kvorum.cluster.join.create_join import Cluster
+from kvorum.cluster.keys.heartbeat_key import renew_heartbeat_key
+from kvorum.cluster.keys.renewed_keys import acme_warnings, custom_certificate_warnings, renew_keys
+from kvorum.cluster.methods.models import configured
+from kvorum.core.errors import KvorumError
 
 
 class Renewed(TypedDict):

@@ -7,23 +7,8 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.access import Authentication
-from kvorum.cluster.config.followed import wait_until_applied
-from kvorum.cluster.join.create_join import CONFIGURATION, Cluster, check_no_cluster_change
-from kvorum.cluster.leave import removed
-from kvorum.cluster.leave.ask import ask_if_removed
-from kvorum.cluster.leave.refusals import Leaver, leave_refusals, removal_refusals
-from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
-from kvorum.cluster.leave.steps import leave
-from kvorum.cluster.methods.models import configured
-from kvorum.cluster.votes.current import configuration_of
-from kvorum.cluster.votes.expected_votes import expect_votes
-from kvorum.cluster.votes.quorum_wait import wait_quorate
-from kvorum.core.dependents import Affects, SubjectType
-from kvorum.core.errors import Conflict, NoQuorum
-from kvorum.core.guest_types import GuestType, named
-from kvorum.core.task_lines import result
-from kvorum.interface import (
+from kvorum.api.access import Authentication
+from kvorum.api.declaration import (
     Anyone,
     Boolean,
     Command,
@@ -36,6 +21,21 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.cluster.config.followed import wait_until_applied
+from kvorum.cluster.join.create_join import CONFIGURATION, Cluster, check_no_cluster_change
+from kvorum.cluster.leave import removed
+from kvorum.cluster.leave.ask import ask_if_removed
+from kvorum.cluster.leave.refusals import Leaver, leave_refusals, removal_refusals
+from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
+from kvorum.cluster.leave.steps import leave
+from kvorum.cluster.methods.models import configured
+from kvorum.cluster.status.current import configuration_of
+from kvorum.cluster.votes.expected_votes import expect_votes
+from kvorum.cluster.votes.quorum_wait import wait_quorate
+from kvorum.core.dependents import Affects, SubjectType
+from kvorum.core.errors import Conflict, NoQuorum
+from kvorum.core.guest_types import GuestType, named
+from kvorum.core.task_lines import result
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import ClusterLog, Severity, Store
 

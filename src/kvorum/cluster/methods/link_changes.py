@@ -7,18 +7,7 @@ import ipaddress
 
 from pydantic import Field
 
-from kvorum.cluster.join.link_options import LINK_NUMBERS, PRIORITY_MAX, Link
-from kvorum.cluster.keys.node_files import local_addresses
-from kvorum.cluster.links.change import Change, added, moved, removed
-from kvorum.cluster.links.changer import ADDRESSES, CHECK, CONNECTED, Relinker
-from kvorum.cluster.links.reach import probe_addresses
-from kvorum.cluster.links.readdress import LINK, Readdress
-from kvorum.cluster.methods.models import Links, configured, listed_node
-from kvorum.cluster.watch.counted import read_link_stats
-from kvorum.core.errors import KvorumError, NoQuorum, ParameterError
-from kvorum.core.task_lines import result
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -32,6 +21,17 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.cluster.keys.node_files import local_addresses
+from kvorum.cluster.link_options import LINK_NUMBERS, PRIORITY_MAX, Link
+from kvorum.cluster.links.change import Change, added, moved, removed
+from kvorum.cluster.links.changer import ADDRESSES, CHECK, CONNECTED, Relinker
+from kvorum.cluster.links.reach import probe_addresses
+from kvorum.cluster.links.readdress import LINK, Readdress
+from kvorum.cluster.methods.models import Links, configured, listed_node
+from kvorum.cluster.status.counted import read_link_stats
+from kvorum.core.errors import KvorumError, NoQuorum, ParameterError
+from kvorum.core.task_lines import result
+from kvorum.store.corosync import Configuration, ConfiguredNode
 
 _FORCE = "Continue even if nodes are offline. Their connections to the other nodes are not checked."
 _LINK = "The number of the link, 0 to 7."

@@ -5,9 +5,9 @@ from __future__ import annotations
 import time
 from typing import TypedDict
 
-from kvorum.cluster.votes.current import configuration_of
+from kvorum.api.declaration import Anyone, Command, Context, NoParameters, Privilege, method
+from kvorum.cluster.status.current import configuration_of
 from kvorum.cluster.watch import report
-from kvorum.interface import Anyone, Command, Context, NoParameters, Privilege, method
 
 _AUDIT = Privilege("/", "Sys.Audit")
 

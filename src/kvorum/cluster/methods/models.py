@@ -6,18 +6,18 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.join.create_join import CONFIGURATION
-from kvorum.cluster.join.guest_import import MAX_BYTES
-from kvorum.cluster.join.join_token import SECRET_BYTES
-from kvorum.cluster.join.link_options import LINK_NUMBERS, Link
-from kvorum.core.errors import KvorumError, ParameterError, unknown_node
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     NodeName,
     Parameters,
 )
+from kvorum.cluster.join.create_join import CONFIGURATION
+from kvorum.cluster.join.guest_import import MAX_BYTES
+from kvorum.cluster.join.join_token import SECRET_BYTES
+from kvorum.cluster.link_options import LINK_NUMBERS, Link
+from kvorum.core.errors import KvorumError, ParameterError, unknown_node
 from kvorum.store import File, Store
+from kvorum.store.corosync import Configuration, ConfiguredNode
 
 
 class NoCluster(KvorumError):

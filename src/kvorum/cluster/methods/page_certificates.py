@@ -6,12 +6,12 @@ from typing import TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, Privilege, RootOnly, Where, method
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.keys.certificates import fingerprint
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.keys.page_certificate import FORMER, NODE, OWN, active_certificate_name, delete_former
 from kvorum.cluster.methods.models import OneNode
-from kvorum.interface import Boolean, Command, Context, Privilege, RootOnly, Where, method
 
 _API_NAMES = {OWN: "custom", FORMER: "former", NODE: "cluster"}
 

@@ -10,6 +10,22 @@ from typing import Literal, TypedDict
 
 from pydantic import Field, JsonValue
 
+from kvorum.api.declaration import (
+    ROOT,
+    Boolean,
+    Command,
+    Context,
+    NodeName,
+    NodeOnly,
+    NoParameters,
+    Parameters,
+    Privilege,
+    RootOnly,
+    TaskLog,
+    Where,
+    Work,
+    method,
+)
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.methods.models import configured
 from kvorum.cluster.methods.votes import Votes, change_votes
@@ -33,31 +49,15 @@ from kvorum.cluster.qdevice.device import (
     votes_to_reset,
 )
 from kvorum.cluster.qdevice.follower import DeviceFollower, DeviceState
-from kvorum.cluster.qdevice.guests import guest_at
 from kvorum.cluster.qdevice.local import LocalDevice, cannot_run
 from kvorum.cluster.qdevice.qnetd import QnetdHost
 from kvorum.cluster.qdevice.removal import remove
 from kvorum.cluster.qdevice.secure_shell import PORT, SecureShell, changed_key, host_key
 from kvorum.cluster.qdevice.setup import HOST_KEY_FILE, Host, setup
+from kvorum.cluster.status.qdevice_guests import guest_at
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, ParameterError
 from kvorum.core.task_lines import result
-from kvorum.interface import (
-    ROOT,
-    Boolean,
-    Command,
-    Context,
-    NodeName,
-    NodeOnly,
-    NoParameters,
-    Parameters,
-    Privilege,
-    RootOnly,
-    TaskLog,
-    Where,
-    Work,
-    method,
-)
 from kvorum.store import Store
 
 _NODE = "/kvorum/nodes/{node}/qdevice"

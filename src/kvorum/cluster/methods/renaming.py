@@ -4,17 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.cluster.fencing import Fencing
-from kvorum.cluster.join.create_join import Cluster, check_no_cluster_change
-from kvorum.cluster.rename.refusals import Facts, rename_refusals
-from kvorum.cluster.rename.restart_daemon import restart_daemon
-from kvorum.cluster.rename.steps import Renaming, rename_node
-from kvorum.cluster.rename.under_way import TASK
-from kvorum.cluster.votes.current import configuration_of
-from kvorum.core.errors import Conflict, NoQuorum
-from kvorum.core.guest_types import GuestType
-from kvorum.core.task_lines import result
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -26,8 +16,18 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.api.tasks import TaskRunner
+from kvorum.cluster.fencing import Fencing
+from kvorum.cluster.join.create_join import Cluster, check_no_cluster_change
+from kvorum.cluster.rename.refusals import Facts, rename_refusals
+from kvorum.cluster.rename.restart_daemon import restart_daemon
+from kvorum.cluster.rename.steps import Renaming, rename_node
+from kvorum.cluster.rename.under_way import TASK
+from kvorum.cluster.status.current import configuration_of
+from kvorum.core.errors import Conflict, NoQuorum
+from kvorum.core.guest_types import GuestType
+from kvorum.core.task_lines import result
 from kvorum.store import Store
-from kvorum.tasks import TaskRunner
 
 LINGER_S = 3.0
 """Seconds between the end of a rename task and the daemon's restart, so that clients can read the result."""

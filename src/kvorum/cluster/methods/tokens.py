@@ -11,7 +11,17 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.access.throttle import Throttle
+from kvorum.api.access.throttle import Throttle
+from kvorum.api.declaration import (
+    Anyone,
+    Command,
+    Context,
+    NodeName,
+    NoParameters,
+    Parameters,
+    RootOnly,
+    method,
+)
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.join.join_token import FILE, SECRET_BYTES, JoinToken, TokenRecord, Tokens, states
 from kvorum.cluster.methods.admitting import admit_node, guest_paths, request_of
@@ -19,7 +29,6 @@ from kvorum.cluster.methods.information import join_rows
 from kvorum.cluster.methods.models import Added, AddNode, configured
 from kvorum.cluster.methods.withdrawing import remove_failed_join
 from kvorum.core.errors import AuthenticationError, Conflict
-from kvorum.interface import Anyone, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
 from kvorum.store import Edit, Store, edit_file, edit_files
 
 _SECRET = Field(pattern=f"^[0-9a-f]{{{2 * SECRET_BYTES}}}$", description="The join token's secret.")
@@ -145,7 +154,7 @@ async def revoke(ctx: Context, p: Revoke) -> None:
 @method("POST", "/kvorum/cluster/join/information", permission=Anyone(), protected=True)
 async def join_information(ctx: Context, p: Secret) -> JoinRows:
     """Get the cluster's join protocol version, nodes and guests, for a node that has a join token."""
-    from kvorum.cluster.join.admission import JOIN_API_VERSION
+    from kvorum.cluster.admission import JOIN_API_VERSION
 
     async with ctx.service(Throttle).attempt(ctx.identity.address, _JOIN_THROTTLE_KEY):
         _tokens(ctx.store).check_allowing_used(p.secret, time.time())

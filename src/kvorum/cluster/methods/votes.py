@@ -9,19 +9,7 @@ import asyncio
 
 from pydantic import Field
 
-from kvorum.cluster.config.followed import wait_until_applied
-from kvorum.cluster.join.create_join import CONFIGURATION, Cluster
-from kvorum.cluster.methods.information import quorum_row
-from kvorum.cluster.methods.models import Expected, QuorumRow, configured, listed_node
-from kvorum.cluster.qdevice.device import algorithm_of
-from kvorum.cluster.quorum import Device, Rules, Shape, Voter, cautions, explain
-from kvorum.cluster.votes.borrowed_votes import stranded
-from kvorum.cluster.votes.expected_votes import expect_votes
-from kvorum.cluster.votes.forced_quorum import without_absent_nodes
-from kvorum.cluster.votes.quorum_wait import wait_quorate
-from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, OutcomeUnknown
-from kvorum.corosync import Configuration, judge
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -35,7 +23,19 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.cluster.borrowed_votes import stranded
+from kvorum.cluster.config.followed import wait_until_applied
+from kvorum.cluster.join.create_join import CONFIGURATION, Cluster
+from kvorum.cluster.methods.information import quorum_row
+from kvorum.cluster.methods.models import Expected, QuorumRow, configured, listed_node
+from kvorum.cluster.qdevice.device import algorithm_of
+from kvorum.cluster.quorum import Device, Rules, Shape, Voter, cautions, explain
+from kvorum.cluster.votes.expected_votes import expect_votes
+from kvorum.cluster.votes.forced_quorum import without_absent_nodes
+from kvorum.cluster.votes.quorum_wait import wait_quorate
+from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, OutcomeUnknown
 from kvorum.store import Expect, File, Store, Write
+from kvorum.store.corosync import Configuration, judge
 
 _QUORUM_S = 5.0
 """How long a lower number of expected votes may take to make the store writable, as a rule."""

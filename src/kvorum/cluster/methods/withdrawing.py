@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import asyncio
 
+from kvorum.api.declaration import Context, RootOnly, method
 from kvorum.cluster.join.create_join import Cluster
 from kvorum.cluster.leave.removal import guests_of, own_fingerprint, remove
 from kvorum.cluster.methods.models import OneNode, configured
 from kvorum.cluster.votes.expected_votes import expect_votes
 from kvorum.cluster.votes.quorum_wait import wait_quorate
 from kvorum.core.errors import Conflict
-from kvorum.interface import Context, RootOnly, method
 
 
 async def remove_failed_join(cluster: Cluster, node: str, who: str) -> None:

@@ -8,9 +8,9 @@ from contextlib import asynccontextmanager
 from dataclasses import dataclass, field
 from typing import Protocol
 
+from kvorum.api.declaration import Peers
 from kvorum.cluster.saga import Journal
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.interface import Peers
 from kvorum.store import Store
 
 FOLLOW_S = 60.0

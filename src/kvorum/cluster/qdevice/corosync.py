@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable
 
 from kvorum.cluster.qdevice import status
 from kvorum.core.errors import KvorumError
-from kvorum.corosync import CorosyncError, Flag, Votequorum
-from kvorum.corosync.connection import connected
+from kvorum.store.corosync import CorosyncError, Flag, Votequorum
+from kvorum.store.corosync.connection import connected
 
 
 class CorosyncVote:

@@ -7,7 +7,7 @@ from dataclasses import dataclass
 from typing import Literal
 
 from kvorum.core.errors import Conflict
-from kvorum.corosync import Configuration, DocumentError, Section
+from kvorum.store.corosync import Configuration, DocumentError, Section
 
 Algorithm = Literal["ffsplit", "lms"]
 HeuristicsMode = Literal["on", "sync"]

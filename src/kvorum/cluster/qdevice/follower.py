@@ -19,8 +19,8 @@ from kvorum.cluster.qdevice.certificate import AUTHORITY_FILE, BUNDLE_FILE, Bund
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, until
-from kvorum.corosync import Configuration, DocumentError
 from kvorum.store import Store
+from kvorum.store.corosync import Configuration, DocumentError
 
 CHECK_EVERY_S = 30.0
 """Seconds between two checks of this node's QDevice setup while the store is unchanged.

@@ -16,9 +16,9 @@ from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.programs import STDOUT
-from kvorum.corosync import Cmap, CorosyncError
-from kvorum.corosync.connection import connected
-from kvorum.systemd import Systemd
+from kvorum.core.systemd import Systemd
+from kvorum.store.corosync import Cmap, CorosyncError
+from kvorum.store.corosync.connection import connected
 
 UNIT = "corosync-qdevice.service"
 CERTUTIL = Path("/usr/sbin/corosync-qdevice-net-certutil")

@@ -15,7 +15,7 @@ from kvorum.cluster.qdevice.store_changes import (
 )
 from kvorum.cluster.saga import Plan, Step, carry_out
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.corosync import Configuration, judge
+from kvorum.store.corosync import Configuration, judge
 
 
 async def remove(changer: Changer, log: Log, *, force: bool = False) -> None:

@@ -27,8 +27,8 @@ from kvorum.cluster.qdevice.store_changes import (
 from kvorum.cluster.saga import Plan, Step, carry_out
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum
 from kvorum.core.reconciler import until
-from kvorum.corosync import Configuration
 from kvorum.store import Operation, Write
+from kvorum.store.corosync import Configuration
 
 HOST_KEY_FILE = "priv/qdevice/hostkey"
 VOTE_S = 30.0

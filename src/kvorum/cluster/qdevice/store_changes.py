@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Awaitable, Callable, Sequence
 
 from kvorum.core.errors import Conflict, NoQuorum, OutcomeUnknown
-from kvorum.corosync import Configuration
 from kvorum.store import Delete, Expect, Operation, Store, Write
+from kvorum.store.corosync import Configuration
 
 CONFIGURATION = "corosync.conf"
 _ATTEMPTS = 5

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Set
 
 from kvorum.cluster.quorum import Device, Shape, Voter
-from kvorum.cluster.votes.current import configuration_of, present_shape
+from kvorum.cluster.status.current import configuration_of, present_shape
 from kvorum.core import clock
 from kvorum.core.reconciler import Reconciler
 from kvorum.store import Store, viewers

@@ -12,8 +12,8 @@ from kvorum.cluster.host import Host
 from kvorum.cluster.rename.names import hosts
 from kvorum.core import durable, plain_text
 from kvorum.core.paths import Paths
-from kvorum.corosync import Cfg, CorosyncError
 from kvorum.store import RENAMING, marker_text
+from kvorum.store.corosync import Cfg, CorosyncError
 
 _logger = logging.getLogger(__name__)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass
 
-from kvorum.corosync import Configuration
+from kvorum.store.corosync import Configuration
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,7 +7,7 @@ import logging
 
 from kvorum.core import clock
 from kvorum.core.background import start_task
-from kvorum.systemd import Systemd
+from kvorum.core.systemd import Systemd
 
 UNIT = "pvedaemon.service"
 END_S = 30.0

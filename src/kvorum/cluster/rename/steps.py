@@ -18,6 +18,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 
+from kvorum.api.declaration import Peers
 from kvorum.cluster.join.create_join import CONFIGURATION, Cluster, Log, changing
 from kvorum.cluster.keys.node_files import ensure_node_files, local_addresses
 from kvorum.cluster.rename.local import LocalName
@@ -25,9 +26,8 @@ from kvorum.cluster.rename.transaction import rename
 from kvorum.cluster.saga import Plan, Step, carry_out, committed, interrupted
 from kvorum.core.errors import DeadlineExceeded, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.reconciler import until
-from kvorum.corosync import Configuration, DocumentError
-from kvorum.interface import Peers
 from kvorum.store import Delete, Operation, Store
+from kvorum.store.corosync import Configuration, DocumentError
 
 QUORUM_WAIT_S = 90.0
 ASK_S = 3.0

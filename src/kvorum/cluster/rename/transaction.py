@@ -12,9 +12,9 @@ from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.cluster.keys.node_files import new_node_certificate
 from kvorum.cluster.rename.names import FORMER, FormerName, with_former
 from kvorum.core.errors import Conflict
-from kvorum.corosync import Configuration
 from kvorum.store import Delete, Edit, MakeDirectory, Rename, Store, Write, edit_files
 from kvorum.store.cluster_files import ClusterFiles
+from kvorum.store.corosync import Configuration
 
 
 async def rename(

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import time
 
+from kvorum.api.tasks.cluster_tasks import cluster_rows
+from kvorum.api.tasks.record import kind, record_of
 from kvorum.core.ids import Upid
 from kvorum.store import Store
-from kvorum.tasks.cluster_tasks import cluster_rows
-from kvorum.tasks.record import kind, record_of
 
 TASK = "noderename"
 """The type of the task that renames a node.

@@ -1,1 +1,1 @@
-"""Reads the current votes, waits for quorum, and forces it when nodes are lost."""
+"""Waits for quorum, and forces it when nodes are lost."""

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kvorum.corosync import Votequorum
-from kvorum.corosync.connection import connected
+from kvorum.store.corosync import Votequorum
+from kvorum.store.corosync.connection import connected
 
 
 def expect_votes(count: int) -> None:

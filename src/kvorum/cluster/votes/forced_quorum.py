@@ -17,7 +17,7 @@ from collections.abc import AsyncIterator, Collection
 from kvorum.core.background import start_task
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, until
-from kvorum.guests.registry import Registry
+from kvorum.guests.model.registry import Registry
 from kvorum.replication.jobs import doubts
 from kvorum.store import Store, edit_files, rescue_marker
 

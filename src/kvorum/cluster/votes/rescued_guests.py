@@ -5,15 +5,15 @@ from __future__ import annotations
 import asyncio
 import contextlib
 
+from kvorum.api.declaration import Caller, Context, Router, TaskLog
 from kvorum.cluster.votes import taken_from_ha
 from kvorum.cluster.votes.rescue_plan import RescuePlan
 from kvorum.core.errors import KvorumError
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Origin
-from kvorum.guests.registry import owners
-from kvorum.interface import Caller, Context, Router, TaskLog
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.ordered import start_in_order, starts_at_boot
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.ordered import start_in_order, starts_at_boot
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Origin
+from kvorum.guests.model.registry import owners
 from kvorum.replication.copies.inventory import SURVEYS_AT_ONCE, Inventory
 from kvorum.replication.copies.recovery import Recoveries
 from kvorum.replication.copies.survey import KeptCopy

@@ -13,22 +13,22 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.api.declaration import ROOT, TaskLog, Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import CONFIG_PATH
 from kvorum.core.problems import Case, Object, Problem, ProblemType, Severity, View
 from kvorum.core.reconciler import Reconciler
-from kvorum.guests.config.references import volume_references
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Origin
-from kvorum.guests.registry import Registry
-from kvorum.interface import ROOT, TaskLog, Work
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.stray_qemus import StrayQemus
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.stray_qemus import StrayQemus
+from kvorum.guests.model.config.references import volume_references
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Origin
+from kvorum.guests.model.registry import Registry
 from kvorum.replication.records import primary
 from kvorum.storage import identities
 from kvorum.storage.claims import Claim, Claimant, names_in
 from kvorum.store import Store, is_private, set_aside
-from kvorum.tasks import TaskRunner
 
 _PATHS_SHOWN = 4
 LOOK_S = 2.0

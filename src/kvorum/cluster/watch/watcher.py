@@ -23,14 +23,15 @@ import aiohttp
 
 from kvorum.cluster.join.create_join import CONFIGURATION
 from kvorum.cluster.keys.node_files import trusting_nodes
-from kvorum.cluster.watch import clocks, links
-from kvorum.cluster.watch.counted import read_link_stats
+from kvorum.cluster.status import links
+from kvorum.cluster.status.counted import read_link_stats
+from kvorum.cluster.watch import clocks
 from kvorum.cluster.watch.report import KEY, ClockRow, LinkRow, Report, Warning, encode
 from kvorum.core import clock
 from kvorum.core.connection_errors import describe
 from kvorum.core.reconciler import TICK_S, Reconciler
-from kvorum.corosync import Configuration, CorosyncError, DocumentError
 from kvorum.store import Member, Store
+from kvorum.store.corosync import Configuration, CorosyncError, DocumentError
 from kvorum.store.group.membership import WARNINGS_KEY
 
 CLOCKS_EVERY_S = 60.0

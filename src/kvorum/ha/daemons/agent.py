@@ -19,7 +19,9 @@ from typing import Protocol
 import msgspec
 import psutil
 
-from kvorum.access.rights.tenants import tenants_of
+from kvorum.api.access.rights.tenants import tenants_of
+from kvorum.api.declaration import TaskLog, Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.core import clock, node_memory, reconciler
 from kvorum.core.error_codes import CodedText
 from kvorum.core.errors import Failure, KvorumError
@@ -27,11 +29,13 @@ from kvorum.core.guest_errors import DiskDamaged, StorageFailed
 from kvorum.core.guest_types import GuestType
 from kvorum.core.reconciler import TICK_S, Reconciler, Signal, until
 from kvorum.core.waiting import until_first
-from kvorum.guests.gate import Participant
+from kvorum.guests.model.gate import Participant
+from kvorum.guests.placement.model import Usage
 from kvorum.ha import agent as decisions
 from kvorum.ha import closing
 from kvorum.ha.agent import Action, Agent, Job, Leaving
 from kvorum.ha.daemons.facts import GuestFacts
+from kvorum.ha.daemons.followers import Followers, SharedLog
 from kvorum.ha.daemons.guest_pause import GuestPause
 from kvorum.ha.daemons.link import Grant, Link, LogText, Need, client
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
@@ -47,15 +51,11 @@ from kvorum.ha.model import (
     type_of,
     vmid_of,
 )
-from kvorum.ha.requests.followers import Followers, SharedLog
 from kvorum.ha.settings.changes import read_status
 from kvorum.ha.start_queue import StartQueue, advance, started
 from kvorum.ha.status import reports
 from kvorum.ha.status.reports import FailedJob, LrmReport, Outage
-from kvorum.interface import TaskLog, Work
-from kvorum.placement.model import Usage
 from kvorum.store import Expect, Severity, Store
-from kvorum.tasks import TaskRunner
 
 log = logging.getLogger(__name__)
 

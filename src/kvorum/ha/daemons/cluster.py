@@ -11,10 +11,10 @@ from functools import lru_cache
 from kvorum.cluster.keys.heartbeat_key import KEY, KEY_BYTES, stored_key
 from kvorum.core import property_string
 from kvorum.core.errors import Conflict, KvorumError
-from kvorum.corosync import Configuration, DocumentError
-from kvorum.corosync.timeouts import failure_detection_seconds
 from kvorum.ha.fencing.ballots import Ballot, Ballots
 from kvorum.store import Expect, Membership, Store, Write
+from kvorum.store.corosync import Configuration, DocumentError
+from kvorum.store.corosync.timeouts import failure_detection_seconds
 from kvorum.store.options import cluster_option
 
 

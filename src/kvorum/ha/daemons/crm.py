@@ -26,7 +26,8 @@ from kvorum.core import clock as background_clock
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.memo import Memo
 from kvorum.core.reconciler import TICK_S, Reconciler, Signal, Source
-from kvorum.guests.registry import missing_folders
+from kvorum.guests.model.registry import missing_folders
+from kvorum.guests.placement import offers
 from kvorum.ha import closing
 from kvorum.ha.daemons import late_resets, records, taken, takeover, waivers, wire
 from kvorum.ha.daemons.cluster import DeviceVote, read_cluster
@@ -51,7 +52,6 @@ from kvorum.ha.settings.changes import COMMANDS, parse_record
 from kvorum.ha.settings.config import FENCING, RESOURCES, nodes_requiring_agent
 from kvorum.ha.status import reports
 from kvorum.ha.status.reports import CrmReport, Lost, LrmReport
-from kvorum.placement import offers
 from kvorum.replication.copies import off_nodes
 from kvorum.replication.records import announcement, primary
 from kvorum.store import Delete, Expect, File, Operation, Store, Write

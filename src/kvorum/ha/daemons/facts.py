@@ -11,10 +11,13 @@ from dataclasses import replace
 from kvorum.core import property_string
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo, MemoEach
-from kvorum.guests.config.values import Startup
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import lock_of, owners
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.model.config.values import Startup
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import lock_of, owners
+from kvorum.guests.model.status.statistics import read_records
+from kvorum.guests.placement.affinity import obey_group
+from kvorum.guests.placement.board import Scheduler
+from kvorum.guests.placement.model import NOTHING, Usage
 from kvorum.ha import closing
 from kvorum.ha.agent import Policy
 from kvorum.ha.daemons import records, waivers
@@ -24,14 +27,10 @@ from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.model import ManagerStatus, Mode, Request, Resource, sid_in, type_of, vmid_of
-from kvorum.ha.outlook import replica_age
-from kvorum.ha.settings import config
+from kvorum.ha.settings import config, replica_age
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import GROUPS, RESOURCES
 from kvorum.ha.status.reports import LrmReport, failed_disks
-from kvorum.placement.affinity import obey_group
-from kvorum.placement.board import Scheduler
-from kvorum.placement.model import NOTHING, Usage
 from kvorum.replication.records import first_sync
 from kvorum.replication.records.age_limit import limit_for
 from kvorum.store import File, Store, absences

@@ -13,13 +13,13 @@ from typing import NamedTuple
 
 from kvorum.core.findings import Finding
 from kvorum.core.memo import Memo, MemoEach
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import ON_EVERY_NODE, Code, Node, Offer, ReplicaDisk, Verdict, Way
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import ON_EVERY_NODE, Code, Node, Offer, ReplicaDisk, Verdict, Way
+from kvorum.guests.placement import offers
+from kvorum.guests.placement.guest import Demands, Guest, needs_of
+from kvorum.guests.placement.model import Fit
+from kvorum.guests.placement.rules import judge
 from kvorum.ha.daemons.replicas import STORAGES, ReplicaFacts
-from kvorum.placement import offers
-from kvorum.placement.guest import Demands, Guest, needs_of
-from kvorum.placement.model import Fit
-from kvorum.placement.rules import judge
 from kvorum.replication.records import announcement, carried, contents
 from kvorum.store import File, Store
 

@@ -23,6 +23,7 @@ import os
 from collections.abc import Callable
 from pathlib import Path
 
+from kvorum.core.systemd.descriptors import DescriptorStore
 from kvorum.ha.daemons.disk_check import DiskCheck
 from kvorum.ha.daemons.muting import watchdogs_among
 from kvorum.ha.daemons.watchdog import Watchdog, inherited_watchdog, open_watchdog
@@ -43,7 +44,6 @@ from kvorum.ha.fencing.watchdogs import (
     short_times_obstacle,
 )
 from kvorum.ha.status.reports import WatchdogReport
-from kvorum.systemd.descriptors import DescriptorStore
 
 log = logging.getLogger(__name__)
 

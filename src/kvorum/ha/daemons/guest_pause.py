@@ -19,7 +19,7 @@ from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.features import HA_PAUSE
 from kvorum.core.paths import Paths
-from kvorum.guests.gate import Kind, Operation, Participant
+from kvorum.guests.model.gate import Kind, Operation, Participant
 from kvorum.ha.daemons import taken
 from kvorum.ha.daemons.freezer import Pausable, is_node_paused, read_paused
 from kvorum.ha.daemons.pausing import Pausables

@@ -33,6 +33,7 @@ from kvorum.cluster.keys.heartbeat_key import CONFIRMATION, KEY, NEXT_KEY, key_d
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
 from kvorum.core.paths import Paths
+from kvorum.core.systemd.descriptors import DescriptorStore
 from kvorum.ha.agent import Leaving
 from kvorum.ha.daemons import late_resets, records, run_state, waivers, wire
 from kvorum.ha.daemons.cluster import Cluster, chosen_timing, ensure_key, read_cluster
@@ -69,7 +70,6 @@ from kvorum.ha.settings.changes import parse_record
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status.reports import LISTENING, LateReset, WatchdogReport
 from kvorum.store import Expect, Store
-from kvorum.systemd.descriptors import DescriptorStore
 
 log = logging.getLogger(__name__)
 

@@ -24,7 +24,7 @@ from collections.abc import Collection, Iterator, Mapping
 
 from kvorum.core import netlink
 from kvorum.core.netlink import attribute
-from kvorum.systemd.descriptors import DescriptorStore
+from kvorum.core.systemd.descriptors import DescriptorStore
 
 TABLE = "kvorum-pause"
 """The name of both tables, and of their socket in systemd's descriptor store."""

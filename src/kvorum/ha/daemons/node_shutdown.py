@@ -17,10 +17,13 @@ import json
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 
+from kvorum.api.declaration import TaskLog
+from kvorum.api.tasks import TaskRunner
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, until
-from kvorum.guests.registry import Registry, owners
+from kvorum.guests.lifecycle.ordered import WORKERS, walk
+from kvorum.guests.model.registry import Registry, owners
 from kvorum.ha import closing
 from kvorum.ha.agent import Leaving
 from kvorum.ha.closing import Closing
@@ -30,13 +33,10 @@ from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.model import State
 from kvorum.ha.settings.changes import read_file, read_status
 from kvorum.ha.settings.config import RESOURCES
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.ordered import WORKERS, walk
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.records.freshness_reader import FreshnessReader, read_mark
 from kvorum.replication.records.reports import SyncState
 from kvorum.store import Delete, Store, Write
-from kvorum.tasks import TaskRunner
 
 LONG_TASKS = frozenset(
     {"vzdump", "qmclone", "qmmove", "qmimport", "qmrestore", "restoretest", "replicatest", "replicaclone"}

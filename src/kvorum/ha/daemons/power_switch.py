@@ -9,8 +9,8 @@ from functools import partial
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.ha.daemons import fence_agents, records
-from kvorum.ha.fencing.power import Power
 from kvorum.ha.manager.crm import Record
+from kvorum.ha.manager.power import Power
 from kvorum.ha.model import Event
 from kvorum.store import Expect, Store
 

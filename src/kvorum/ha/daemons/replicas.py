@@ -17,13 +17,13 @@ import msgspec
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo, MemoEach
-from kvorum.guests import disk_ids
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.document import Document
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import ReplicaDisk
-from kvorum.guests.registry import Registry, lock_of
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.document import Document
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import ReplicaDisk
+from kvorum.guests.model.registry import Registry, lock_of
 from kvorum.ha.manager.round import Lock, Takeover
 from kvorum.ha.manager.sentences import loss_clause
 from kvorum.ha.model import Event, sid_of, vmid_of

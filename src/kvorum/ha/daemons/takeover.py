@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.config.document import Document
-from kvorum.guests.fit import Verdict
-from kvorum.guests.registry import fenced_record
+from kvorum.guests.model.config.document import Document
+from kvorum.guests.model.fit import Verdict
+from kvorum.guests.model.registry import fenced_record
 from kvorum.ha.manager.round import Lock, Takeover
 from kvorum.ha.model import Event, vmid_of
 from kvorum.store import File, Operation, Rename, Write

@@ -9,10 +9,10 @@ import math
 from collections.abc import Collection
 from typing import NamedTuple
 
+from kvorum.guests.placement.board import weighted_load
+from kvorum.guests.placement.model import Usage
 from kvorum.ha.manager.round import Round
 from kvorum.ha.model import MOVING, Move, State
-from kvorum.placement.board import weighted_load
-from kvorum.placement.model import Usage
 
 
 class _Candidate(NamedTuple):

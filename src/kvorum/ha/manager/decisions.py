@@ -15,6 +15,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 
+from kvorum.guests.placement.board import Board
 from kvorum.ha.manager import balance, transitions
 from kvorum.ha.manager.orders import (
     ArmOrder,
@@ -39,7 +40,6 @@ from kvorum.ha.model import (
     Status,
     Stop,
 )
-from kvorum.placement.board import Board
 
 MAX_PASSES = 50
 """The maximum number of passes over the resources in one round. A round ends when a pass changes nothing."""

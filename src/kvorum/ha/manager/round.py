@@ -10,6 +10,8 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
+from kvorum.guests.placement.affinity import Constraints
+from kvorum.guests.placement.board import Board, Scheduler
 from kvorum.ha.manager.orders import Order
 from kvorum.ha.manager.waits import Cause, Wait
 from kvorum.ha.model import (
@@ -25,8 +27,6 @@ from kvorum.ha.model import (
     State,
     Status,
 )
-from kvorum.placement.affinity import Constraints
-from kvorum.placement.board import Board, Scheduler
 
 
 @dataclass(frozen=True, slots=True)

@@ -32,6 +32,7 @@ from __future__ import annotations
 import math
 from collections.abc import Callable
 
+from kvorum.guests.placement.board import Board, Prefer
 from kvorum.ha.manager.round import LOCKS, UNFINISHED, Lock, Round, Takeover
 from kvorum.ha.manager.waits import Cause
 from kvorum.ha.model import (
@@ -47,7 +48,6 @@ from kvorum.ha.model import (
     type_of,
     vmid_of,
 )
-from kvorum.placement.board import Board, Prefer
 
 NO_REPLICA = "No other node that is online has a complete replica of its disks."
 NO_FIT = "No other node that is online and allowed can start it."

@@ -8,9 +8,9 @@ from kvorum.cluster.quorum import Device, Shape, Voter, cautions
 from kvorum.core.error_codes import Cause, CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
-from kvorum.corosync import Configuration
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Code
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import Code
+from kvorum.guests.placement.affinity import Constraints
 from kvorum.ha.daemons import late_resets
 from kvorum.ha.daemons.fit import FitFacts
 from kvorum.ha.daemons.replicas import ReplicaFacts
@@ -18,14 +18,14 @@ from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.model import label_of, type_of, vmid_of
 from kvorum.ha.outlook import preconditions
 from kvorum.ha.outlook.late_qdevice import late_qdevice_warnings
+from kvorum.ha.outlook.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.outlook.preconditions import contradictions, obstacles
 from kvorum.ha.settings.changes import Draft
 from kvorum.ha.settings.config import members
-from kvorum.ha.status.overview import late_reset_message, no_watchdog_message
 from kvorum.ha.status.reports import ENABLE, daemons_run, lrm_reports
-from kvorum.placement.affinity import Constraints
 from kvorum.replication.records.config import jobs
 from kvorum.store import File, Store
+from kvorum.store.corosync import Configuration
 
 
 class Assessment(NamedTuple):
@@ -41,7 +41,7 @@ class Assessment(NamedTuple):
 
 def assess(store: Store, files: Draft, sid: str, owner: str) -> Assessment:
     """Checks a guest on the node ``owner`` against the rules in ``files`` and against the other nodes."""
-    from kvorum.placement.rehearsal import refusal  # pveproxy imports this module, but adds no guest
+    from kvorum.guests.placement.rehearsal import refusal  # pveproxy imports this module, but adds no guest
 
     nodes, vmid = store.membership.nodes, vmid_of(sid)
     rules, file = files.constraints(nodes), store.read(type_of(sid).config_path(owner, vmid))

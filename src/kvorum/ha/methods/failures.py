@@ -6,12 +6,12 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Context, LoggedIn, NoParameters, Parameters, Vmid, method
 from kvorum.core.error_codes import Cause
-from kvorum.guests.registry import containers
+from kvorum.guests.model.registry import containers
 from kvorum.ha.methods.models import AUDIT
 from kvorum.ha.status import failures
 from kvorum.ha.status.rescues import Rescue, Rescues
-from kvorum.interface import Context, LoggedIn, NoParameters, Parameters, Vmid, method
 
 
 class FailuresQuestion(Parameters):

@@ -9,7 +9,18 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.votes.current import present_shape
+from kvorum.api.declaration import (
+    Boolean,
+    Command,
+    Context,
+    NodeName,
+    NoParameters,
+    Parameters,
+    RootOnly,
+    method,
+)
+from kvorum.api.declaration.result_schema import Marked
+from kvorum.cluster.status.current import present_shape
 from kvorum.core.errors import KvorumError, ParameterError, check_node
 from kvorum.ha.daemons.fence_agents import (
     MissingAgent,
@@ -35,8 +46,6 @@ from kvorum.ha.outlook.node_loss import has_majority
 from kvorum.ha.settings.changes import queue_order, read_file, read_status, require_armed
 from kvorum.ha.settings.config import FENCING, HaFile, fence_devices
 from kvorum.ha.status.reports import require_daemons
-from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, RootOnly, method
-from kvorum.interface.result_schema import Marked
 from kvorum.replication.copies import off_nodes
 from kvorum.store import (
     Edit,

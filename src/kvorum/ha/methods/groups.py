@@ -7,6 +7,8 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, NoParameters, Parameters, method
+from kvorum.api.declaration.result_schema import Marked
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.core.sections import Section
@@ -27,8 +29,6 @@ from kvorum.ha.methods.models import (
 )
 from kvorum.ha.settings.changes import Draft, change, read_file
 from kvorum.ha.settings.config import GROUPS
-from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
-from kvorum.interface.result_schema import Marked
 
 _PATH = "/cluster/ha/groups/{group}"
 _SETTINGS = ("nodes", "restricted", "nofailback", "comment")

@@ -8,13 +8,13 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
+from kvorum.api.declaration import Parameters, Privilege, SchemaPattern, TextList, list_of, split_list
 from kvorum.core import ids, property_string
 from kvorum.core.errors import ParameterError, check_node
 from kvorum.core.sections import Section
 from kvorum.ha.model import label_of, sid_in, vmid_of
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import read_file
-from kvorum.interface import Parameters, Privilege, SchemaPattern, TextList, list_of, split_list
 from kvorum.store import Store
 
 Row = dict[str, object]

@@ -9,6 +9,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, NodeName, NoParameters, Parameters, method
 from kvorum.cluster.rename.under_way import running_rename
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import Conflict, check_node
@@ -20,7 +21,6 @@ from kvorum.ha.requests.moves import ask_to_move
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import queue_order, read, require_armed
 from kvorum.ha.status.reports import require_daemons
-from kvorum.interface import Boolean, Command, Context, NodeName, NoParameters, Parameters, method
 
 _PATH = "/cluster/ha/resources/{sid}"
 

@@ -8,13 +8,24 @@ from typing import TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import (
+    Boolean,
+    Context,
+    Parameters,
+    Privilege,
+    StorageName,
+    TextList,
+    Vmid,
+    method,
+)
 from kvorum.core.dependents import Subject, SubjectType
 from kvorum.core.error_codes import Cause, causes_of
 from kvorum.core.errors import ParameterError
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Kind
-from kvorum.guests.registry import owners
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Kind
+from kvorum.guests.model.registry import owners
+from kvorum.guests.operations.rights import Request, check_rights
 from kvorum.ha.methods.checks import assess
 from kvorum.ha.methods.models import CHANGE, SID, ResourceId, check_guests, resolved
 from kvorum.ha.outlook import protection
@@ -22,8 +33,6 @@ from kvorum.ha.outlook.gap_watch import MANY_RESOURCES, managed_guests, warnings
 from kvorum.ha.outlook.preview import new_gaps
 from kvorum.ha.settings import changes
 from kvorum.ha.settings.config import RESOURCES
-from kvorum.interface import Boolean, Context, Parameters, Privilege, StorageName, TextList, Vmid, method
-from kvorum.operations.rights import Request, check_rights
 from kvorum.storage.config import StorageConfig
 
 _PATH = "/kvorum/cluster/ha/preview"

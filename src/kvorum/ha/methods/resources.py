@@ -9,12 +9,14 @@ from typing import Annotated, Literal, TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, Fields, NoParameters, Parameters, method
+from kvorum.api.declaration.result_schema import Marked
 from kvorum.core.dependents import Affects, SubjectType
 from kvorum.core.error_codes import Cause, ErrorCode, causes_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.reconciler import until
 from kvorum.core.sections import Section
-from kvorum.guests.registry import owners
+from kvorum.guests.model.registry import owners
 from kvorum.ha.methods.checks import assess, check_rules
 from kvorum.ha.methods.models import (
     AUDIT,
@@ -34,14 +36,12 @@ from kvorum.ha.methods.models import (
     settings,
 )
 from kvorum.ha.model import State
-from kvorum.ha.outlook.replica_age import schedule_warning
 from kvorum.ha.requests.moves import refuse_in_error
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import Draft, change, forget, read_file, read_status
 from kvorum.ha.settings.config import RESOURCES
+from kvorum.ha.settings.replica_age import schedule_warning
 from kvorum.ha.status.reports import daemons_run
-from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, Parameters, method
-from kvorum.interface.result_schema import Marked
 from kvorum.store import Store
 
 _PATH = "/cluster/ha/resources/{sid}"

@@ -8,8 +8,10 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, Fields, Parameters, method, split_list
 from kvorum.core.errors import Conflict, ParameterError
 from kvorum.core.sections import Section
+from kvorum.guests.placement.affinity import group_rule
 from kvorum.ha.methods.checks import check_rules
 from kvorum.ha.methods.models import (
     AUDIT,
@@ -31,8 +33,6 @@ from kvorum.ha.methods.models import (
 )
 from kvorum.ha.settings.changes import Draft, change, read
 from kvorum.ha.settings.config import RULES, members
-from kvorum.interface import Boolean, Command, Context, Fields, Parameters, method, split_list
-from kvorum.placement.affinity import group_rule
 
 TROUBLE, GROUP = "kvorum-trouble", "kvorum-group"
 _PATH = "/cluster/ha/rules/{rule}"

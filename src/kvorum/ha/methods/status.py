@@ -10,9 +10,10 @@ from typing import Any, NotRequired, TypedDict
 import msgspec
 from pydantic import Field
 
-from kvorum.cluster.votes.current import present_shape
+from kvorum.api.declaration import Boolean, Command, Context, NoParameters, Parameters, method
+from kvorum.cluster.status.current import present_shape
 from kvorum.core import property_string
-from kvorum.guests.registry import owners
+from kvorum.guests.model.registry import owners
 from kvorum.ha import closing
 from kvorum.ha.daemons import late_resets, waivers
 from kvorum.ha.manager import status_file
@@ -20,15 +21,14 @@ from kvorum.ha.methods.models import AUDIT, Row
 from kvorum.ha.model import sid_in
 from kvorum.ha.outlook.admission import Cause
 from kvorum.ha.outlook.node_loss import Fate, OnShutdown
+from kvorum.ha.outlook.overview import Facts, overview
+from kvorum.ha.outlook.overview import Row as StatusRow
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gaps, Kind
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import read_file, read_status
 from kvorum.ha.settings.config import RESOURCES
-from kvorum.ha.status.overview import Facts, overview
-from kvorum.ha.status.overview import Row as StatusRow
 from kvorum.ha.status.reports import crm_reports, lrm_reports
-from kvorum.interface import Boolean, Command, Context, NoParameters, Parameters, method
 from kvorum.replication.records import failover
 from kvorum.replication.records.freshness import NO_RUNS
 from kvorum.replication.records.reports import SyncState

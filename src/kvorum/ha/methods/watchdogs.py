@@ -7,17 +7,7 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.cluster.votes.current import present_shape
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.guest_types import common_noun
-from kvorum.guests.registry import containers
-from kvorum.ha.daemons.measurements import Measurements
-from kvorum.ha.daemons.watchdog_devices import explain
-from kvorum.ha.fencing.watchdogs import Driver
-from kvorum.ha.methods.models import AUDIT
-from kvorum.ha.outlook.node_loss import has_majority
-from kvorum.ha.status.reports import ENABLE, WatchdogReport, lrm_reports
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -30,7 +20,17 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.cluster.status.current import present_shape
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.guest_types import common_noun
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.registry import containers
+from kvorum.ha.daemons.measurements import Measurements
+from kvorum.ha.daemons.watchdog_devices import explain
+from kvorum.ha.fencing.watchdogs import Driver
+from kvorum.ha.methods.models import AUDIT
+from kvorum.ha.outlook.node_loss import has_majority
+from kvorum.ha.status.reports import ENABLE, WatchdogReport, lrm_reports
 from kvorum.store import Store
 
 _TEST = "/kvorum/cluster/ha/watchdog-test"

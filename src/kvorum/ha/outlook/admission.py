@@ -14,11 +14,11 @@ from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from kvorum.core.findings import Finding
+from kvorum.guests.placement.board import Board, Prefer
 from kvorum.ha.manager.decisions import survey
 from kvorum.ha.manager.round import UNFINISHED, Facts
 from kvorum.ha.manager.transitions import NO_FIT, NO_REPLICA
 from kvorum.ha.model import ManagerStatus, Request, Resource, State, Status
-from kvorum.placement.board import Board, Prefer
 
 _UNTOUCHED_STATES = frozenset({State.ERROR, State.FREEZE})
 _RECOVERED_REQUESTS = frozenset({Request.STARTED, Request.STOPPED})

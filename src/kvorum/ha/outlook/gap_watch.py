@@ -8,19 +8,19 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace
 
+from kvorum.api.declaration import Context
 from kvorum.cluster.qdevice import vote
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
 from kvorum.core.reconciler import TICK_S, Reconciler
-from kvorum.guests.registry import owners
+from kvorum.guests.model.registry import owners
 from kvorum.ha.closing import cluster_closers
 from kvorum.ha.outlook.admission import Cause
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.outlook.protection import Gap, Gaps
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
-from kvorum.interface import Context
 from kvorum.replication.records.freshness import Unusable
 from kvorum.replication.records.reports import SyncState
 from kvorum.store import File, Store

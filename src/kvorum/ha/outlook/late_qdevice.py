@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from kvorum.corosync import Configuration
-from kvorum.corosync.timeouts import failure_detection_seconds
 from kvorum.ha.daemons.cluster import ballot_of
 from kvorum.ha.fencing.ballots import Ballots
 from kvorum.ha.fencing.timing import Timing
+from kvorum.store.corosync import Configuration
+from kvorum.store.corosync.timeouts import failure_detection_seconds
 
 
 def late_qdevice_warnings(configuration: Configuration, timing: Timing) -> list[str]:

@@ -13,9 +13,9 @@ from collections.abc import Collection, Mapping
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.findings import Finding
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.fit import Code, Verdict
+from kvorum.guests.model.fit import Code, Verdict
+from kvorum.guests.placement.affinity import Constraints
 from kvorum.ha.model import type_of
-from kvorum.placement.affinity import Constraints
 
 _DISKS = frozenset({Code.REPLICA, Code.EXCLUDED, Code.PATH})
 

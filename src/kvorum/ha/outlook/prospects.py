@@ -19,10 +19,10 @@ from kvorum.cluster.qdevice.vote import known_shape
 from kvorum.cluster.quorum import Shape
 from kvorum.core.findings import Finding
 from kvorum.core.memo import MemoEach
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Code, Offer
-from kvorum.guests.registry import containers, owners
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import Code, Offer
+from kvorum.guests.model.registry import containers, owners
+from kvorum.guests.model.status.statistics import read_records
 from kvorum.ha.agent import Policy
 from kvorum.ha.daemons import waivers
 from kvorum.ha.daemons.facts import GuestFacts
@@ -254,7 +254,7 @@ class Prospects:
 
 
 def _rehearse(start: tuple[str, str], inputs: tuple[File, Offer]) -> str:
-    from kvorum.placement import rehearsal  # pveproxy needs it only if HA has guests
+    from kvorum.guests.placement import rehearsal  # pveproxy needs it only if HA has guests
 
     (sid, node), (file, offer) = start, inputs
     return rehearsal.refusal(parse_config(vmid_of(sid), file.text, file.path), node, offer)

@@ -14,13 +14,13 @@ from enum import StrEnum
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.findings import Finding
-from kvorum.guests.selftest_ids import is_selftest
 from kvorum.ha.model import sid_in, vmid_of
 from kvorum.ha.outlook.admission import Cause, Outlook
 from kvorum.ha.outlook.node_loss import Loss
 from kvorum.ha.outlook.prospects import Prospects
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.ha.status import reports
+from kvorum.notifications.selftest_ids import is_selftest
 from kvorum.replication.records.freshness import Freshness, Neglect
 from kvorum.replication.records.reports import SyncState
 from kvorum.store import Store

@@ -11,6 +11,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Callable, Collection
 
+from kvorum.api.declaration import TaskLog, Work
 from kvorum.cluster.fencing import Fencing
 from kvorum.core import clock
 from kvorum.core.error_codes import ErrorCode
@@ -19,11 +20,13 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import result, step
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.registry import Registry
-from kvorum.guests.status.statistics import KEY as RECORDS
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.lifecycle.hooks import running as running_hooks
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.model.status.statistics import KEY as RECORDS
+from kvorum.guests.model.status.statistics import read_records
 from kvorum.ha.agent import Action
+from kvorum.ha.daemons.followers import Follower, Followers
 from kvorum.ha.manager.orders import RecoveredOrder, ResourceOrder, render_order
 from kvorum.ha.model import (
     ManagerStatus,
@@ -39,7 +42,6 @@ from kvorum.ha.model import (
     type_of,
     vmid_of,
 )
-from kvorum.ha.requests.followers import Follower, Followers
 from kvorum.ha.requests.moves import ask_to_move, refuse_in_error
 from kvorum.ha.requests.outcome import Progress, gave_up, is_done
 from kvorum.ha.settings.changes import (
@@ -58,8 +60,6 @@ from kvorum.ha.status.guest_states import (
     parsed_resources,
 )
 from kvorum.ha.status.reports import CRM, LRM, TTL_S, crm_reports, daemons_run, lrm_reports
-from kvorum.interface import TaskLog, Work
-from kvorum.lifecycle.hooks import running as running_hooks
 from kvorum.store import Store
 
 SHUTDOWN_S = 180

@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Failure, KvorumError
+from kvorum.guests.placement.affinity import Constraints, obey_group
 from kvorum.ha.manager.orders import ResourceOrder
 from kvorum.ha.model import ManagerStatus, Move, NodeState, Request, State, vmid_of
 from kvorum.ha.settings import config
 from kvorum.ha.settings.changes import COMMANDS, Draft, queue_order, read, read_status
-from kvorum.placement.affinity import Constraints, obey_group
 from kvorum.store import Store
 
 if TYPE_CHECKING:

@@ -18,12 +18,12 @@ from typing import TypeVar
 from kvorum.cluster.votes import taken_from_ha
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
+from kvorum.guests.placement.affinity import Constraints, NodeAffinity, compile_rules, group_rules
 from kvorum.ha.manager import status_file
 from kvorum.ha.manager.orders import ArmOrder, Order, render_order
 from kvorum.ha.model import ManagerStatus, Request, Resource, vmid_of
 from kvorum.ha.settings import config
 from kvorum.ha.settings.config import GROUPS, RESOURCES, RULES, HaFile
-from kvorum.placement.affinity import Constraints, NodeAffinity, compile_rules, group_rules
 from kvorum.store import (
     Edit,
     File,

@@ -23,6 +23,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.memo import Memo
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section, SectionFile, duplicate_problem
+from kvorum.guests.placement.affinity import Group, NodeAffinity, ResourceAffinity, Rule
 from kvorum.ha.fencing.fence_devices import (
     AGENT_NAME,
     MAX_TIMEOUT_S,
@@ -31,7 +32,6 @@ from kvorum.ha.fencing.fence_devices import (
     parse_options,
 )
 from kvorum.ha.model import Request, Resource
-from kvorum.placement.affinity import Group, NodeAffinity, ResourceAffinity, Rule
 
 RESOURCES, RULES, GROUPS = "ha/resources.cfg", "ha/rules.cfg", "ha/groups.cfg"
 FENCING = "ha/fence.cfg"

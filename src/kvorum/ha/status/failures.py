@@ -21,8 +21,8 @@ from kvorum.core import clock
 from kvorum.core.error_codes import Cause, cause_of
 from kvorum.core.guest_types import named
 from kvorum.core.reconciler import Reconciler
-from kvorum.guests.registry import owners
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.model.registry import owners
+from kvorum.guests.model.status.statistics import read_records
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.store import Membership, Store, absences, rescue_marker
 from kvorum.store.cluster_files import RemovedGuest

@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from functools import partial
 
 from kvorum.core.memo import Memo
-from kvorum.guests.status import checks
-from kvorum.guests.status.labels import configured_labels
+from kvorum.guests.model.status import checks
+from kvorum.guests.model.status.labels import configured_labels
 from kvorum.ha.fencing.departure import shutdown_record_path
 from kvorum.ha.manager.status_file import FILE, parse_status
 from kvorum.ha.model import MOVING, ManagerStatus, NodeState, State, Status, label_of, vmid_of

@@ -10,8 +10,7 @@ import time
 from collections.abc import Collection, Sequence
 
 from kvorum.core.reconciler import TICK_S
-from kvorum.guests.registry import owners
-from kvorum.guests.selftest_ids import is_selftest
+from kvorum.guests.model.registry import owners
 from kvorum.ha.fencing.pause import GRACE_S
 from kvorum.ha.manager.status_file import FILE as MANAGER_STATUS
 from kvorum.ha.model import vmid_of
@@ -19,6 +18,7 @@ from kvorum.ha.status.notices import named
 from kvorum.ha.status.reports import LRM, Outage, lrm_reports
 from kvorum.notifications import Event, outages
 from kvorum.notifications.conditions import Conditions
+from kvorum.notifications.selftest_ids import is_selftest
 from kvorum.store import Store, absences
 
 EVENT = "ha-outage"

@@ -19,10 +19,10 @@ import msgspec
 from kvorum.core import lenient
 from kvorum.core.error_codes import Cause, ErrorCode
 from kvorum.core.errors import Failure, KvorumError
+from kvorum.guests.placement.model import NOTHING, Usage
 from kvorum.ha.fencing.watchdogs import Driver
 from kvorum.ha.manager.waits import Wait
 from kvorum.ha.model import FailedDisk, Mode, Resource, Result
-from kvorum.placement.model import NOTHING, Usage
 from kvorum.store import Store
 
 ENABLE = "systemctl enable --now pve-ha-lrm pve-ha-crm"

@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 from typing import NotRequired, TypedDict
 
 from kvorum.core.errors import KvorumError
-from kvorum.guests.registry import owners
+from kvorum.guests.model.registry import owners
 from kvorum.ha.status.guest_states import GuestStates
 from kvorum.replication.records import failover
 from kvorum.replication.records.config import Job, jobs, jobs_of

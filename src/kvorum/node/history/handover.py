@@ -9,10 +9,10 @@ from __future__ import annotations
 import base64
 import logging
 
+from kvorum.api.declaration import Peers
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, until
-from kvorum.guests.registry import owners
-from kvorum.interface import Peers
+from kvorum.guests.model.registry import owners
 from kvorum.node.history.recorder import Recorder
 from kvorum.storage import identities
 from kvorum.store import Store

@@ -19,12 +19,12 @@ from typing import TypeVar
 from kvorum.core import clock
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler, Signal
-from kvorum.guests.selftest_ids import is_selftest
-from kvorum.guests.status.statistics import read_records as read_guests
+from kvorum.guests.model.status.statistics import read_records as read_guests
 from kvorum.node.facts import Sampler
 from kvorum.node.history.databases import Databases
 from kvorum.node.history.samples import Sample, guest_sample, line, node_sample, storage_sample
 from kvorum.node.history.schema import GUEST, NODE, STEP_S, STORAGE, Schema
+from kvorum.notifications.selftest_ids import is_selftest
 from kvorum.storage import identities
 from kvorum.storage.statistics import read_records as read_storages
 from kvorum.store import Store

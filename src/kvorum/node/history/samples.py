@@ -11,7 +11,7 @@ from pathlib import Path
 import psutil
 
 from kvorum.core import node_memory
-from kvorum.guests.status.statistics import GuestRecord
+from kvorum.guests.model.status.statistics import GuestRecord
 from kvorum.node.record import NodeRecord
 from kvorum.storage.statistics import StorageRecord
 

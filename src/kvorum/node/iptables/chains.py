@@ -13,7 +13,7 @@ from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from kvorum.core.own_interfaces import PASSING_LABEL
-from kvorum.network.kernel import Link
+from kvorum.host_network.kernel import Link
 
 _VERDICTS = ("ACCEPT", "DROP", "REJECT")
 _MAX_DEPTH = 16

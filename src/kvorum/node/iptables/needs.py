@@ -8,12 +8,12 @@ from functools import partial
 from ipaddress import ip_address
 from typing import NamedTuple
 
-from kvorum.network.host import Iptables
-from kvorum.network.kernel import Link
-from kvorum.network.steps import Running
-from kvorum.network.vnets.model import Vnet
+from kvorum.host_network.host import Iptables
+from kvorum.host_network.kernel import Link
+from kvorum.host_network.steps import Running
+from kvorum.host_network.vnets.model import Vnet
+from kvorum.node.guest_bridges import guest_bridges
 from kvorum.node.iptables.chains import BROADCAST, Chains, Packet
-from kvorum.node.network_problems import guest_bridges
 
 
 class Forwarded(NamedTuple):

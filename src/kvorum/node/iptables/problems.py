@@ -8,11 +8,11 @@ from collections.abc import Sequence
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, View
-from kvorum.network import kernel
-from kvorum.network.host import Iptables
-from kvorum.network.steps import Running
-from kvorum.network.vnets import stored
-from kvorum.network.vnets.model import Networks
+from kvorum.host_network import kernel
+from kvorum.host_network.host import Iptables
+from kvorum.host_network.steps import Running
+from kvorum.host_network.vnets import stored
+from kvorum.host_network.vnets.model import Networks
 from kvorum.node.iptables import needs
 from kvorum.store import Store
 

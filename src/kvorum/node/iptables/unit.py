@@ -14,10 +14,10 @@ from collections.abc import Iterator, Sequence
 from kvorum.core import programs
 from kvorum.core.errors import KvorumError
 from kvorum.core.own_interfaces import ISOLATING_GROUP, PASSING_LABEL, VNET_GROUP
-from kvorum.network import kernel
-from kvorum.network.host import IPTABLES
-from kvorum.network.steps import Running
-from kvorum.node.network_problems import guest_bridges
+from kvorum.host_network import kernel
+from kvorum.host_network.host import IPTABLES
+from kvorum.host_network.steps import Running
+from kvorum.node.guest_bridges import guest_bridges
 
 _CHAINS = {"INPUT": "KVORUM-INPUT", "FORWARD": "KVORUM-FORWARD"}
 _VNETS = f"{VNET_GROUP:#x}/{0xFFFF_FFFF ^ VNET_GROUP ^ ISOLATING_GROUP:#x}"

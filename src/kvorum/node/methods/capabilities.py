@@ -6,10 +6,10 @@ from typing import Literal, TypedDict
 
 from pydantic import Field
 
-from kvorum.guests.vm_config import Cpu
-from kvorum.guests.vm_config import cpu_models as custom
-from kvorum.interface import Context, LoggedIn, Where, method
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.api.declaration import Context, LoggedIn, Where, method
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.vm_config import Cpu
+from kvorum.guests.model.vm_config import cpu_models as custom
 from kvorum.node import capabilities
 from kvorum.node.methods.models import AUDIT, NodePath, Row
 from kvorum.store.edits import Edit

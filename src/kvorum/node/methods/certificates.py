@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, LoggedIn, Where, method
 from kvorum.core.errors import Conflict
-from kvorum.interface import Boolean, Command, Context, LoggedIn, Where, method
 from kvorum.node import certificates
 from kvorum.node.methods.models import MODIFY, NodePath
 from kvorum.store import Edit, edit_files

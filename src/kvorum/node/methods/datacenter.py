@@ -9,8 +9,7 @@ from pydantic import Field, GetCoreSchemaHandler, GetJsonSchemaHandler
 from pydantic.json_schema import JsonSchemaValue
 from pydantic_core import CoreSchema, core_schema
 
-from kvorum.core.options_file import OptionsFile
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Context,
     Fields,
     LoggedIn,
@@ -20,7 +19,8 @@ from kvorum.interface import (
     TextList,
     method,
 )
-from kvorum.interface.result_schema import Marked
+from kvorum.api.declaration.result_schema import Marked
+from kvorum.core.options_file import OptionsFile
 from kvorum.node import datacenter
 from kvorum.node.methods.models import CLUSTER_MODIFY, Row
 from kvorum.node.methods.option_edits import option_edit

@@ -12,9 +12,19 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.access import objects
+from kvorum.api.access import objects
+from kvorum.api.declaration import (
+    Boolean,
+    Context,
+    RootOnly,
+    StorageName,
+    TaskLog,
+    TextList,
+    Where,
+    Work,
+    method,
+)
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Boolean, Context, RootOnly, StorageName, TaskLog, TextList, Where, Work, method
 from kvorum.node.disks import guard, mount_units, zpool
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.tools import DiskError

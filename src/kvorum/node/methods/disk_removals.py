@@ -7,8 +7,8 @@ from collections.abc import Awaitable, Callable, Mapping
 
 from pydantic import Field, field_validator
 
+from kvorum.api.declaration import Boolean, Context, StorageName, TaskLog, Where, Work, method
 from kvorum.core import durable
-from kvorum.interface import Boolean, Context, StorageName, TaskLog, Where, Work, method
 from kvorum.node.disks import guard, mount_units, zpool
 from kvorum.node.disks.changes import Changes, lvm
 from kvorum.node.disks.tools import DiskError

@@ -8,7 +8,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.interface import AnyOf, Boolean, Context, Fields, StorageName, Where, method
+from kvorum.api.declaration import AnyOf, Boolean, Context, Fields, StorageName, Where, method
 from kvorum.node.disks import guard, inventory, mount_units, zpool
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.health import Health

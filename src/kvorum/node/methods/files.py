@@ -7,11 +7,11 @@ import time
 
 from pydantic import Field
 
+from kvorum.api.declaration import Context, Where, method
+from kvorum.api.declaration.formats import IpAddress
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict
 from kvorum.core.host_files import HostFiles
-from kvorum.interface import Context, Where, method
-from kvorum.interface.formats import IpAddress
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, MODIFY, NodePath, Row
 
 

@@ -7,14 +7,14 @@ from typing import Annotated, TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Context, Fields, LoggedIn, Privilege, TextList, Where, method
 from kvorum.core.errors import ParameterError
-from kvorum.guests.obstacles import Unavailable
-from kvorum.guests.vm_config.passthrough import pci_addresses
-from kvorum.interface import Boolean, Context, Fields, LoggedIn, Privilege, TextList, Where, method
+from kvorum.guests.model.obstacles import Unavailable
+from kvorum.guests.model.vm_config.passthrough import pci_addresses
+from kvorum.guests.vm.passthrough.host_devices import HostDevices
+from kvorum.guests.vm.passthrough.mappings import Entry, Kind
 from kvorum.node import hardware
 from kvorum.node.methods.models import NodePath, Row
-from kvorum.vm.passthrough.host_devices import HostDevices
-from kvorum.vm.passthrough.mappings import Entry, Kind
 
 _AUDIT_OR_MODIFY = Privilege("/", "Sys.Audit", "Sys.Modify", any_of=True)
 _DEVICE = "/nodes/{node}/hardware/pci/{pci-id-or-mapping}"

@@ -7,8 +7,7 @@ from typing import Annotated, Literal, TypedDict
 
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Context,
     Download,
     Fields,
@@ -22,6 +21,7 @@ from kvorum.interface import (
     Where,
     method,
 )
+from kvorum.core.errors import ParameterError
 from kvorum.node.history import GUEST, NODE, STORAGE, Recorder, Schema, handover
 from kvorum.node.methods.models import AUDIT, Row
 

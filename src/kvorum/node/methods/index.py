@@ -7,8 +7,8 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.api.declaration import Context, Encoded, LoggedIn, NoParameters, Parameters, Vmid, method, to_json
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Context, Encoded, LoggedIn, NoParameters, Parameters, Vmid, method, to_json
 from kvorum.node import free_ids, pools, record, resources
 from kvorum.node.record import NodeRecord
 from kvorum.node.resource_rows import ResourceRows

@@ -7,10 +7,10 @@ import time
 
 from pydantic import Field
 
+from kvorum.api.declaration import Context, LoggedIn, Parameters, Schedule, method
+from kvorum.api.tasks.schedule import next_run
 from kvorum.core.calendar_event import CalendarEvent
-from kvorum.interface import Context, LoggedIn, Parameters, Schedule, method
 from kvorum.node.methods.models import Row
-from kvorum.tasks.schedule import next_run
 
 
 class ScheduleQuery(Parameters):

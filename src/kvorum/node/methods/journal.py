@@ -7,7 +7,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
-from kvorum.interface import Context, Page, Privilege, Where, method
+from kvorum.api.declaration import Context, Page, Privilege, Where, method
 from kvorum.node import journal
 from kvorum.node.methods.models import NodePath, Row
 

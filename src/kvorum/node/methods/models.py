@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.interface import NodeName, Parameters, Privilege
+from kvorum.api.declaration import NodeName, Parameters, Privilege
 
 Row = dict[str, object]
 

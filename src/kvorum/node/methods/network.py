@@ -14,16 +14,8 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
-from kvorum.access import objects, read_users, rights_on
-from kvorum.cluster.fencing import Fencing
-from kvorum.core import durable
-from kvorum.core.dependents import Affects, SubjectType
-from kvorum.core.errors import Conflict, ParameterError
-from kvorum.core.host_files import HostFiles
-from kvorum.core.stored_secrets import MASK
-from kvorum.core.task_lines import result
-from kvorum.corosync.configuration import Configuration
-from kvorum.interface import (
+from kvorum.api.access import objects, read_users, rights_on
+from kvorum.api.declaration import (
     Beside,
     Boolean,
     Command,
@@ -39,27 +31,35 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.network import (
+from kvorum.cluster.fencing import Fencing
+from kvorum.core import durable
+from kvorum.core.dependents import Affects, SubjectType
+from kvorum.core.errors import Conflict, ParameterError
+from kvorum.core.host_files import HostFiles
+from kvorum.core.stored_secrets import MASK
+from kvorum.core.task_lines import result
+from kvorum.host_network import (
     bridge as network_bridge,
 )
-from kvorum.network import (
+from kvorum.host_network import (
     config as network_config,
 )
-from kvorum.network import (
+from kvorum.host_network import (
     kernel as network,
 )
-from kvorum.network import (
+from kvorum.host_network import (
     rollback as network_rollback,
 )
-from kvorum.network.apply import CURRENT, PENDING, NetworkChange
-from kvorum.network.host import NetworkHost
-from kvorum.network.interfaces import Interfaces, InterfacesError
-from kvorum.network.managers import NETWORK, PROFILE
-from kvorum.network.rules import NAME_MAX, check, check_unused, member_devices, options_of
-from kvorum.network.sources import Sourced, refuse_sourced, sourced, with_sourced
-from kvorum.network.steps import Running, interrupted
+from kvorum.host_network.apply import CURRENT, PENDING, NetworkChange
+from kvorum.host_network.host import NetworkHost
+from kvorum.host_network.interfaces import Interfaces, InterfacesError
+from kvorum.host_network.managers import NETWORK, PROFILE
+from kvorum.host_network.rules import NAME_MAX, check, check_unused, member_devices, options_of
+from kvorum.host_network.sources import Sourced, refuse_sourced, sourced, with_sourced
+from kvorum.host_network.steps import Running, interrupted
 from kvorum.node import network_problems
 from kvorum.node.methods.models import AUDIT, MODIFY, NodePath, Row
+from kvorum.store.corosync.configuration import Configuration
 
 Type = Literal[
     "bridge", "bond", "eth", "alias", "vlan", "fabric", "OVSBridge", "OVSBond", "OVSPort", "OVSIntPort",
@@ -399,7 +399,7 @@ async def index(ctx: Context, p: NetworkFilter) -> Annotated[Page[InterfaceRow],
 
 def _vnet_rows(ctx: Context) -> list[Row]:
     """Returns the guests' networks on this node that the caller may use or see."""
-    from kvorum.network.vnets import stored
+    from kvorum.host_network.vnets import stored
 
     return [
         {"iface": name, "type": "vnet", "active": True, "families": ["inet"], "priority": 0}

@@ -9,8 +9,8 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, RootOnly, Where, Work, method
 from kvorum.core.errors import KvorumError
-from kvorum.interface import Boolean, Command, Context, RootOnly, Where, Work, method
 from kvorum.node import installed
 from kvorum.node.methods.models import AUDIT, MODIFY, NodePath, Row
 from kvorum.node.updates import repositories

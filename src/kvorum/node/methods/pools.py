@@ -10,11 +10,11 @@ from typing import Annotated, Literal
 from msgspec import json
 from pydantic import Field
 
-from kvorum.access import Pool, read_users
-from kvorum.access.files.names import PoolName
+from kvorum.api.access import Pool, read_users
+from kvorum.api.access.files.names import PoolName
+from kvorum.api.declaration import Command, Context, Fields, LoggedIn, Parameters, Privilege, method
+from kvorum.api.declaration.result_schema import Marked
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Command, Context, Fields, LoggedIn, Parameters, Privilege, method
-from kvorum.interface.result_schema import Marked
 from kvorum.node import pools
 from kvorum.node.methods.index import may_see_storage
 from kvorum.node.pools import Row

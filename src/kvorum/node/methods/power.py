@@ -6,8 +6,8 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Context, Where, method
 from kvorum.core.errors import Conflict
-from kvorum.interface import Boolean, Context, Where, method
 from kvorum.node.methods.models import POWER, NodePath
 from kvorum.node.services import ServiceControl
 from kvorum.node.sleep.own_absence import OwnAbsence

@@ -7,13 +7,11 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.access.changes import read_realms
-from kvorum.access.checks import SYNC_JOB_ID, SYNC_JOB_ID_LENGTH
-from kvorum.access.configured_realms import DIRECTORIES
-from kvorum.access.directory.sync import SyncOptions
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.sections import Section, SectionFile
-from kvorum.interface import (
+from kvorum.api.access.changes import read_realms
+from kvorum.api.access.checks import SYNC_JOB_ID, SYNC_JOB_ID_LENGTH
+from kvorum.api.access.configured_realms import DIRECTORIES
+from kvorum.api.access.directory.sync import SyncOptions
+from kvorum.api.declaration import (
     AllOf,
     Boolean,
     Context,
@@ -24,13 +22,15 @@ from kvorum.interface import (
     Schedule,
     method,
 )
-from kvorum.interface.formats import TextList
-from kvorum.interface.result_schema import Marked
+from kvorum.api.declaration.formats import TextList
+from kvorum.api.declaration.result_schema import Marked
+from kvorum.api.tasks.schedule import enabled
+from kvorum.api.tasks.scheduler import FILE, GUARDS, change_jobs, jobs_of_type, shared_runs, upcoming_run
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.sections import Section, SectionFile
 from kvorum.node.methods.models import CLUSTER_AUDIT, CLUSTER_MODIFY, Row
 from kvorum.node.realm_sync import OPTIONS, TYPE
 from kvorum.store.file_checks import FileChecks
-from kvorum.tasks.schedule import enabled
-from kvorum.tasks.scheduler import FILE, GUARDS, change_jobs, jobs_of_type, shared_runs, upcoming_run
 
 _SYNC = AllOf(
     (Privilege("/access/realm/{realm}", "Realm.AllocateUser"), Privilege("/access/groups", "User.Modify"))

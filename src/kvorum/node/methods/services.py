@@ -6,8 +6,8 @@ from typing import Literal
 
 from pydantic import Field
 
+from kvorum.api.declaration import Context, TaskLog, Where, Work, method
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Context, TaskLog, Where, Work, method
 from kvorum.node import services
 from kvorum.node.methods.models import AUDIT, MODIFY, NodePath, Row
 from kvorum.node.services import ServiceControl

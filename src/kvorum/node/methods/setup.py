@@ -9,13 +9,23 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.access import objects
+from kvorum.api.access import objects
+from kvorum.api.declaration import (
+    Boolean,
+    Context,
+    RootOnly,
+    StorageName,
+    TaskLog,
+    TextList,
+    Where,
+    Work,
+    method,
+)
+from kvorum.api.declaration.formats import IpAddress
 from kvorum.cluster.keys.node_files import local_addresses
 from kvorum.core.errors import Conflict, NoQuorum, ParameterError
 from kvorum.core.host_files import HostFiles
 from kvorum.core.task_lines import result
-from kvorum.interface import Boolean, Context, RootOnly, StorageName, TaskLog, TextList, Where, Work, method
-from kvorum.interface.formats import IpAddress
 from kvorum.node.disks import guard
 from kvorum.node.disks.changes import Changes
 from kvorum.node.methods import disk_changes

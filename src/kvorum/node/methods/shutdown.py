@@ -4,12 +4,7 @@ from __future__ import annotations
 
 from pydantic import Field
 
-from kvorum.core.errors import KvorumError, NoQuorum
-from kvorum.core.reconciler import until
-from kvorum.guests.gate import Origin
-from kvorum.ha import closing
-from kvorum.ha.daemons.node_shutdown import NodeShutdown
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Command,
     Context,
     LoggedIn,
@@ -22,13 +17,18 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.lifecycle.ordered import SHUTDOWN_TIMEOUT_S, shut_down_in_order
+from kvorum.api.tasks import TaskRunner
+from kvorum.core.errors import KvorumError, NoQuorum
+from kvorum.core.reconciler import until
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.ordered import SHUTDOWN_TIMEOUT_S, shut_down_in_order
+from kvorum.guests.model.gate import Origin
+from kvorum.ha import closing
+from kvorum.ha.daemons.node_shutdown import NodeShutdown
 from kvorum.node.cluster_shutdown import OFF_PATH, STEP_PATH, ClusterShutdown, Step
 from kvorum.node.methods.models import NodePath
 from kvorum.node.services import ServiceControl
 from kvorum.store import Store
-from kvorum.tasks import TaskRunner
 
 _BY_HAND = "Run 'shutdown -h now' on each node instead."
 PAUSE_S = 10.0

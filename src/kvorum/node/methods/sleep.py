@@ -10,16 +10,7 @@ from typing import NotRequired, TypedDict
 import msgspec
 from pydantic import Field
 
-from kvorum.cluster.votes.current import present_shape
-from kvorum.core import task_lines
-from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, NoQuorum, ParameterError, Unreachable
-from kvorum.core.features import TODAYS_FORMS
-from kvorum.core.findings import Finding
-from kvorum.core.options_file import OptionsFile
-from kvorum.core.reconciler import TICK_S, until
-from kvorum.guests.registry import owners
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Caller,
     Command,
@@ -34,6 +25,16 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.api.tasks import TaskRunner
+from kvorum.cluster.status.current import present_shape
+from kvorum.core import task_lines
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, NoQuorum, ParameterError, Unreachable
+from kvorum.core.features import TODAYS_FORMS
+from kvorum.core.findings import Finding
+from kvorum.core.options_file import OptionsFile
+from kvorum.core.reconciler import TICK_S, until
+from kvorum.guests.model.registry import owners
 from kvorum.node import node_config
 from kvorum.node.methods.models import POWER, NodePath
 from kvorum.node.sleep import rules, ways
@@ -52,7 +53,6 @@ from kvorum.replication.records.config import jobs
 from kvorum.store import Edit, Store, absences, edit_files
 from kvorum.store.absences import Absence, Kind, Way
 from kvorum.store.node_versions import need_feature
-from kvorum.tasks import TaskRunner
 
 PATH = "/kvorum/nodes/{node}/sleep"
 _BEGIN_PATH = f"{PATH}/begin"

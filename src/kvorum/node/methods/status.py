@@ -8,12 +8,12 @@ from typing import Annotated, Literal
 import psutil
 from pydantic import Field
 
+from kvorum.api.declaration import Command, Context, Fields, LoggedIn, TextList, Where, method
+from kvorum.api.declaration.result_schema import Marked
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.options_file import OptionsFile
-from kvorum.interface import Command, Context, Fields, LoggedIn, TextList, Where, method
-from kvorum.interface.result_schema import Marked
-from kvorum.lifecycle.start_order import LONGEST_DELAY_S
+from kvorum.guests.lifecycle.start_order import LONGEST_DELAY_S
 from kvorum.node import acme_domains, facts, node_config, record, report, wake
 from kvorum.node.methods.models import AUDIT, CLUSTER_AUDIT, CLUSTER_MODIFY, POWER, NodePath, Row
 from kvorum.node.methods.option_edits import option_edit

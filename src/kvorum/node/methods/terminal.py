@@ -6,8 +6,7 @@ from typing import Literal
 
 from pydantic import Field
 
-from kvorum.core.errors import NotImplementedHere, ParameterError
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Context,
     NodeName,
@@ -17,14 +16,15 @@ from kvorum.interface import (
     Where,
     method,
 )
-from kvorum.node.terminal import shell
-from kvorum.tasks.consoles import (
+from kvorum.api.tasks.consoles import (
     ConsoleOffer,
     ConsoleSettings,
     ConsoleSocketParameters,
     attach_handler,
     offer,
 )
+from kvorum.core.errors import NotImplementedHere, ParameterError
+from kvorum.node.terminal import shell
 
 _CONSOLE = Privilege("/nodes/{node}", "Sys.Console")
 

@@ -11,7 +11,7 @@ from typing import Any, Literal
 
 from pydantic import Field
 
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Context,
     LoggedIn,

@@ -6,7 +6,7 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Literal
 
-from kvorum.network.bridge import Caution
+from kvorum.host_network.bridge import Caution
 
 StorageType = Literal["lvmthin", "zfspool"]
 

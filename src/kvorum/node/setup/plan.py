@@ -15,8 +15,8 @@ from kvorum.cluster.join.join_token import JoinToken, parse_token
 from kvorum.core import ids
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.plain_text import visible
-from kvorum.network.bridge import CAUTIONS, DEFAULT_BRIDGE
-from kvorum.network.vnets import values as vnet_values
+from kvorum.host_network.bridge import CAUTIONS, DEFAULT_BRIDGE
+from kvorum.host_network.vnets import values as vnet_values
 from kvorum.node.setup.answers import Answers, ClusterAnswers, StorageAnswers
 from kvorum.node.setup.facts import StorageType
 from kvorum.node.setup.proposal import GIB, Proposal, SetupSource, is_own_name

@@ -7,7 +7,7 @@ from ipaddress import ip_address
 from typing import Literal, NotRequired, TypedDict
 
 from kvorum.cluster.keys.node_files import default_address
-from kvorum.network.bridge import Caution, has_public_address
+from kvorum.host_network.bridge import Caution, has_public_address
 from kvorum.node.setup.facts import Disk, Facts, Pool, StorageType
 
 GIB = 1 << 30

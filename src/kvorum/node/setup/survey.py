@@ -9,23 +9,23 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from pathlib import Path
 
-from kvorum.access.changes import read_factors
+from kvorum.api.access.changes import read_factors
+from kvorum.api.declaration import ROOT
 from kvorum.cluster.keys.node_files import local_addresses, node_fingerprints
-from kvorum.cluster.votes.current import configuration_of
+from kvorum.cluster.status.current import configuration_of
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.host_files import HostFiles
-from kvorum.interface import ROOT
-from kvorum.network import bridge as network_bridge
-from kvorum.network.apply import CURRENT
-from kvorum.network.host import NetworkHost
-from kvorum.network.vnets import stored
+from kvorum.host_network import bridge as network_bridge
+from kvorum.host_network.apply import CURRENT
+from kvorum.host_network.host import NetworkHost
+from kvorum.host_network.vnets import stored
 from kvorum.node.disks import guard, zpool
 from kvorum.node.disks.changes import Changes
 from kvorum.node.disks.inventory import Row
 from kvorum.node.disks.tools import DiskError, Tools
+from kvorum.node.guest_bridges import guest_bridges
 from kvorum.node.host_identity import resolve, root_has_password
-from kvorum.node.network_problems import guest_bridges
 from kvorum.node.setup.facts import Disk, Facts, Group, Network, Pool, Storage, StorageType
 from kvorum.notifications.cluster_files import HEARTBEAT_FILE
 from kvorum.notifications.notifier import configuration

@@ -16,8 +16,8 @@ from typing import NamedTuple
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.small_files import value_in
-from kvorum.network import kernel
-from kvorum.network.kernel import Link
+from kvorum.host_network import kernel
+from kvorum.host_network.kernel import Link
 
 _ALARM = "sys/class/rtc/rtc0/wakealarm"
 _IN_CONTAINER = "run/systemd/container"

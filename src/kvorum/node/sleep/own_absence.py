@@ -17,16 +17,18 @@ from typing import Protocol, TypedDict
 
 from msgspec.structs import replace
 
+from kvorum.api.declaration import ROOT, Peers
+from kvorum.api.tasks import TaskRunner
+from kvorum.api.tasks.schedule import next_run
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.cluster.quorum import Shape
-from kvorum.cluster.votes.current import present_shape
+from kvorum.cluster.status.current import present_shape
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.options_file import OptionsFile
 from kvorum.core.reconciler import TICK_S, Reconciler
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.ha.closing import Closing
-from kvorum.interface import ROOT, Peers
-from kvorum.lifecycle.manager import GuestManager
 from kvorum.node import node_config, record
 from kvorum.node.services import ServiceControl
 from kvorum.node.sleep import rules, ways
@@ -37,8 +39,6 @@ from kvorum.replication.records.config import jobs_to_here
 from kvorum.replication.records.freshness_reader import FreshnessReader
 from kvorum.store import Edit, absences, edit_files
 from kvorum.store.absences import LATE_S, Absence, Kind, Way
-from kvorum.tasks import TaskRunner
-from kvorum.tasks.schedule import next_run
 
 log = logging.getLogger(__name__)
 

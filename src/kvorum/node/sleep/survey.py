@@ -6,8 +6,8 @@ from collections.abc import Collection
 
 from kvorum.cluster.quorum import Shape
 from kvorum.core.guest_types import named
-from kvorum.guests.registry import containers, owners
-from kvorum.guests.status.statistics import read_records
+from kvorum.guests.model.registry import containers, owners
+from kvorum.guests.model.status.statistics import read_records
 from kvorum.ha.settings.changes import read_file
 from kvorum.ha.settings.config import RESOURCES
 from kvorum.node.sleep.rules import Facts

@@ -8,11 +8,11 @@ import time
 
 from msgspec.structs import replace
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core.errors import KvorumError
 from kvorum.core.features import NODE_RECORD_KEY
 from kvorum.core.reconciler import TICK_S, Reconciler, until
 from kvorum.ha.closing import Closing
-from kvorum.interface import TaskLog
 from kvorum.node import node_config, wake
 from kvorum.node.sleep.rules import Calls
 from kvorum.store import Store, absences

@@ -14,16 +14,16 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
+from kvorum.api.declaration import Detached, TaskLog, Work
+from kvorum.api.tasks.log_file import one_line
 from kvorum.core import durable, lenient, programs
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import output, result
-from kvorum.interface import Detached, TaskLog, Work
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.files import DPKG, Files, Installation, Job, Says, save
 from kvorum.node.updates.output import without_logins
 from kvorum.node.updates.package_file import PackageFiles
-from kvorum.tasks.log_file import one_line
 
 TASK = "aptupgrade"
 LOCK_WAIT_S = 300.0

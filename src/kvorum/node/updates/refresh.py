@@ -10,10 +10,10 @@ from pathlib import Path
 import msgspec
 from msgspec.structs import replace
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import clock, durable, lenient
 from kvorum.core.errors import KvorumError
 from kvorum.core.task_lines import output
-from kvorum.interface import TaskLog
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.files import save
 from kvorum.node.updates.output import apt_error, without_logins

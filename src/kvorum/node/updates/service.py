@@ -8,13 +8,14 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
 
+from kvorum.api.declaration import TaskLog, Work
+from kvorum.api.tasks import TaskRunner
 from kvorum.core import clock, property_string
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import listed
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.core.task_lines import result
-from kvorum.interface import TaskLog, Work
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.node.updates import refresh, restarts, space
 from kvorum.node.updates.apt import Apt
 from kvorum.node.updates.available import Available
@@ -25,7 +26,6 @@ from kvorum.node.updates.plan import Plan
 from kvorum.notifications.model import Event
 from kvorum.store import Store
 from kvorum.store.options import cluster_option
-from kvorum.tasks import TaskRunner
 
 CHECK_EVERY_S = 3600.0
 REFRESH_AFTER_S = 23.5 * 3600

@@ -8,11 +8,19 @@ from typing import Annotated, Any, Literal
 
 from pydantic import AfterValidator, Field
 
+from kvorum.api.declaration import (
+    Context,
+    Fields,
+    NoParameters,
+    Parameters,
+    Requirement,
+    SchemaPattern,
+    method,
+)
+from kvorum.api.declaration.result_schema import TROUBLE
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.stored_secrets import MASK, require_again
-from kvorum.interface import Context, Fields, NoParameters, Parameters, Requirement, SchemaPattern, method
-from kvorum.interface.result_schema import TROUBLE
 from kvorum.notifications import presets, webhook
 from kvorum.notifications.configuration import SECRETS, Configuration, Entry, Origin
 from kvorum.notifications.mail import checked_address

@@ -7,9 +7,9 @@ from urllib.parse import urlsplit
 
 from pydantic import Field
 
+from kvorum.api.declaration import Command, Context, NoParameters, Parameters, method
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.features import TODAYS_FORMS
-from kvorum.interface import Command, Context, NoParameters, Parameters, method
 from kvorum.notifications import heartbeat
 from kvorum.notifications.cluster_files import HEARTBEAT_FILE
 from kvorum.notifications.methods.models import CONNECT, MODIFY, USE, Line

@@ -6,10 +6,10 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, Fields, NoParameters, method
+from kvorum.api.declaration.result_schema import Marked
 from kvorum.core import sections
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Boolean, Command, Context, Fields, NoParameters, method
-from kvorum.interface.result_schema import Marked
 from kvorum.notifications import matching
 from kvorum.notifications.configuration import MATCHER, Configuration, Origin
 from kvorum.notifications.methods.models import (

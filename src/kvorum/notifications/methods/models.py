@@ -7,10 +7,10 @@ from typing import Annotated
 
 from pydantic import AfterValidator, BeforeValidator, Field
 
+from kvorum.api.declaration import AllOf, AnyOf, Boolean, Context, Parameters, Privilege
+from kvorum.api.declaration.formats import TextList
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import AllOf, AnyOf, Boolean, Context, Parameters, Privilege
-from kvorum.interface.formats import TextList
 from kvorum.notifications.configuration import (
     FILE,
     LISTS,

@@ -6,8 +6,8 @@ from typing import NotRequired, TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Boolean, Command, Context, NoParameters, method
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.interface import Boolean, Command, Context, NoParameters, method
 from kvorum.notifications import presets, webhook
 from kvorum.notifications.configuration import Configuration
 from kvorum.notifications.methods.endpoints import Mode, Port

@@ -6,7 +6,17 @@ from typing import TypedDict
 
 from pydantic import Field
 
-from kvorum.interface import Command, Context, NodeName, Parameters, Privilege, RootOnly, Where, Work, method
+from kvorum.api.declaration import (
+    Command,
+    Context,
+    NodeName,
+    Parameters,
+    Privilege,
+    RootOnly,
+    Where,
+    Work,
+    method,
+)
 from kvorum.notifications.root_mail.spool import RootMail
 
 _PATH = "/kvorum/nodes/{node}/root-mail"

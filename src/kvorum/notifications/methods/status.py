@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Literal, NotRequired, TypedDict
 
-from kvorum.interface import Command, Context, NoParameters, method
+from kvorum.api.declaration import Command, Context, NoParameters, method
 from kvorum.notifications.methods.models import USE
 from kvorum.notifications.notifier import configuration
 from kvorum.notifications.states import TargetState, published

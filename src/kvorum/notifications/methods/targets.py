@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 from typing import Literal, NotRequired, TypedDict, cast
 
-from kvorum.interface import Command, Context, NoParameters, method
-from kvorum.interface.result_schema import Marked
+from kvorum.api.declaration import Command, Context, NoParameters, method
+from kvorum.api.declaration.result_schema import Marked
 from kvorum.notifications import presets
 from kvorum.notifications.configuration import Origin
 from kvorum.notifications.methods.models import USE, Named

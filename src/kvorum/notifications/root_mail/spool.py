@@ -14,11 +14,11 @@ from pathlib import Path
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler, until
 from kvorum.core.task_lines import result
-from kvorum.interface import TaskLog
 from kvorum.notifications.model import Event
 from kvorum.notifications.root_mail import setup
 from kvorum.notifications.root_mail.aliases import USER

@@ -10,22 +10,22 @@ import re
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.restore_test import clones
 from kvorum.backup.restore_test.isolation import has_external_effects
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import result
-from kvorum.guests import firewall
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.drives import is_foreign
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.clone import plan
-from kvorum.operations.snapshots.states import open_state
-from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import firewall
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.drives import is_foreign
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.operations.clone import plan
+from kvorum.guests.operations.snapshots.states import open_state
+from kvorum.guests.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.transfer.replicas import Replicas
 from kvorum.storage import Storages
 from kvorum.storage.images.operations import convert

@@ -9,13 +9,13 @@ from __future__ import annotations
 import contextlib
 from typing import TypeAlias
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Thing
 from kvorum.core.task_lines import detail, result
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.interface import TaskLog
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Origin
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import KeptCopy, Survey

@@ -15,16 +15,16 @@ from functools import partial
 
 import msgspec
 
+from kvorum.api.declaration import Peers, TaskLog
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
 from kvorum.core.reconciler import TICK_S
-from kvorum.guests import disk_ids
-from kvorum.guests.gate import Operation, Participant
-from kvorum.guests.registry import SUSPENDED
-from kvorum.interface import Peers, TaskLog
-from kvorum.lifecycle import disk_faults
-from kvorum.lifecycle.disk_failures import DiskFailure, DiskFailures
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle import disk_faults
+from kvorum.guests.lifecycle.disk_failures import DiskFailure, DiskFailures
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.gate import Operation, Participant
+from kvorum.guests.model.registry import SUSPENDED
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.records.age_limit import span
 from kvorum.replication.records.config import jobs_of

@@ -13,6 +13,7 @@ from dataclasses import replace
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import clock
 from kvorum.core.errors import Conflict, Failure, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.guest_errors import GuestLocked
@@ -20,11 +21,10 @@ from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.core.recovery import DaemonLog, Finisher, Pending
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import config_file, missing_folders
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.registry import config_file, missing_folders
 from kvorum.replication.copies import failover_steps
 from kvorum.replication.copies.failover_steps import Refusal, Situation, Step, next_step, refused
 from kvorum.replication.copies.last_state import LastStates

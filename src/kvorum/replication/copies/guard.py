@@ -10,19 +10,19 @@ import contextlib
 import time
 from collections.abc import Mapping
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import sections
 from kvorum.core.errors import Failure, KvorumError
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.config.references import volume_references
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import local_disks
-from kvorum.guests.gate import Kind, Operation, Participant
-from kvorum.guests.gate.kinds import Disks
-from kvorum.guests.registry import path_on
-from kvorum.interface import TaskLog
-from kvorum.keep.permit import NOTHING, Permit
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.core.keep.permit import NOTHING, Permit
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import Disk, GuestConfig
+from kvorum.guests.model.config.drives import is_cloudinit
+from kvorum.guests.model.config.references import volume_references
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import local_disks
+from kvorum.guests.model.gate import Kind, Operation, Participant
+from kvorum.guests.model.gate.kinds import Disks
+from kvorum.guests.model.registry import path_on
 from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.recovery import Recoveries

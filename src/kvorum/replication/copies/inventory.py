@@ -14,15 +14,15 @@ from collections.abc import Iterable, Mapping
 
 import msgspec
 
+from kvorum.api.declaration import Peers
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Reconciler
-from kvorum.guests import disk_ids
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.configs import parse_config
-from kvorum.interface import Peers
-from kvorum.lifecycle.disk_failures import DiskFailures
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.configs import parse_config
 from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import DISKS, Holding, KeptCopy, Survey

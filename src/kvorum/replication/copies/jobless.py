@@ -5,8 +5,8 @@ from __future__ import annotations
 import asyncio
 
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.registry import owners
-from kvorum.operations.leftovers import Keeper, Leftover, about_copies
+from kvorum.guests.model.registry import owners
+from kvorum.guests.operations.leftovers import Keeper, Leftover, about_copies
 from kvorum.replication.records import failover, primary
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.replica import Replica

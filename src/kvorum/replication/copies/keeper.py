@@ -17,8 +17,8 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import StillInSync
 from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog, Finisher, Log, Pending, Urgency
-from kvorum.guests import disk_ids
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids
 from kvorum.replication.copies import off_nodes
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates

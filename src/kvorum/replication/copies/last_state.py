@@ -23,28 +23,28 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.backup.restore_test.isolation import is_test_vm
 from kvorum.core import durable
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import NOTHING, Permit, Thing
+from kvorum.core.keep.replicas import spare
 from kvorum.core.reconciler import Signal
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.config.document import Document
-from kvorum.guests.config.drives import is_disk_key
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import config_file
-from kvorum.interface import TaskLog
-from kvorum.keep import rules
-from kvorum.keep.permit import NOTHING, Permit, Thing
-from kvorum.keep.replicas import spare
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.leftovers import Keeper, Leftover, about_copies
-from kvorum.operations.snapshots.disks import present_disks
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.model.config.document import Document
+from kvorum.guests.model.config.drives import is_disk_key
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.registry import config_file
+from kvorum.guests.operations.leftovers import Keeper, Leftover, about_copies
+from kvorum.guests.operations.snapshots.disks import present_disks
 from kvorum.replication.copies import old_history
 from kvorum.replication.copies.old_history import OldHistory, exists, is_damaged, reusable_disks
 from kvorum.replication.copies.paused_primary import until_killed

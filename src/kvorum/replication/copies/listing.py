@@ -7,8 +7,8 @@ from typing import cast
 
 import msgspec
 
-from kvorum.guests import snapshot_tree as tree
-from kvorum.interface import Context
+from kvorum.api.declaration import Context
+from kvorum.guests.model import snapshot_tree as tree
 from kvorum.replication.copies import rights
 from kvorum.replication.copies.deletion import has_job, is_primary, risk
 from kvorum.replication.copies.inventory import Inventory

@@ -14,21 +14,21 @@ from typing import Protocol
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import plain_text
 from kvorum.core.errors import KvorumError
-from kvorum.guests import disk_ids
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.configs import parse_config
-from kvorum.guests.disk_ids import Ids
-from kvorum.interface import TaskLog
-from kvorum.keep.permit import Permit
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration.copies import Copies, Copy, LeavesSync, Protection, Turn
-from kvorum.operations.migration.request import Request
-from kvorum.operations.point_in_time import PointsInTime
-from kvorum.operations.volumes.unfinished import Departure
+from kvorum.core.keep.permit import Permit
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.disk_ids import Ids
+from kvorum.guests.operations.migration.copies import Copies, Copy, LeavesSync, Protection, Turn
+from kvorum.guests.operations.migration.request import Request
+from kvorum.guests.operations.point_in_time import PointsInTime
+from kvorum.guests.operations.volumes.unfinished import Departure
 from kvorum.replication.copies.point_snapshots import across_migration, left_behind, staying_points, storable
 from kvorum.replication.copies.survey import Survey
 from kvorum.replication.records import carried, holds, primary

@@ -13,13 +13,13 @@ from msgspec.structs import replace
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.drives import is_cloudinit, is_foreign
-from kvorum.guests.config.references import volume_references
-from kvorum.guests.configs import parse_config
-from kvorum.operations.snapshots.states import open_state
-from kvorum.operations.volumes.copying import fill
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.drives import is_cloudinit, is_foreign
+from kvorum.guests.model.config.references import volume_references
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.operations.snapshots.states import open_state
+from kvorum.guests.operations.volumes.copying import fill
 from kvorum.replication.records import carried, failover
 from kvorum.replication.records.contents import identity
 from kvorum.replication.records.index import LastState

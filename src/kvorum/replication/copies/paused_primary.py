@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.reconciler import until
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.replication.records import primary
 
 KILL_S = 30.0

@@ -14,31 +14,31 @@ from dataclasses import replace
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep import replicas as keeping
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Permit, Thing
+from kvorum.core.keep.replicas import Holds, Promise
 from kvorum.core.task_lines import detail
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.config.references import volume_references
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import Node, ReplicaDisk, Verdict, Way
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.snapshot_tree import awake
-from kvorum.interface import TaskLog
-from kvorum.keep import replicas as keeping
-from kvorum.keep import rules
-from kvorum.keep.permit import Permit, Thing
-from kvorum.keep.replicas import Holds, Promise
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration.copies import Protection
-from kvorum.operations.migration.request import Request
-from kvorum.operations.snapshots.disks import present_disks, snapshots_of, unlisted
-from kvorum.placement import offers
-from kvorum.placement.guest import Guest
-from kvorum.placement.rules import judge
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import Disk, GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.model.config.drives import is_cloudinit
+from kvorum.guests.model.config.references import volume_references
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import Node, ReplicaDisk, Verdict, Way
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.snapshot_tree import awake
+from kvorum.guests.operations.migration.copies import Protection
+from kvorum.guests.operations.migration.request import Request
+from kvorum.guests.operations.snapshots.disks import present_disks, snapshots_of, unlisted
+from kvorum.guests.placement import offers
+from kvorum.guests.placement.guest import Guest
+from kvorum.guests.placement.rules import judge
 from kvorum.replication.records import carried, contents
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.holds import of_cluster

@@ -8,7 +8,7 @@ from collections import defaultdict
 from collections.abc import Mapping, Sequence
 
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
-from kvorum.guests.registry import Registry
+from kvorum.guests.model.registry import Registry
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.survey import HARMLESS_IN_SYNC, REASONS, Reason
 from kvorum.replication.records import primary

@@ -23,25 +23,25 @@ from typing import NamedTuple
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import plain_text
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep import going_back, rules
+from kvorum.core.keep.permit import Thing
 from kvorum.core.task_lines import result
-from kvorum.guests import disk_ids, replaced_disks
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.devices.disk import TPM_BYTES
-from kvorum.guests.config.drives import is_cloudinit, is_disk_key
-from kvorum.guests.config.references import renamed, replaced, volume_references
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import ReplicaDisk, Verdict, local_disks
-from kvorum.interface import TaskLog
-from kvorum.keep import going_back, rules
-from kvorum.keep.permit import Thing
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.migration import history
-from kvorum.operations.snapshots.disks import present_disks, unlisted
-from kvorum.operations.volumes.copying import fill
-from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids, replaced_disks
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import Disk, GuestConfig
+from kvorum.guests.model.config.devices.disk import TPM_BYTES
+from kvorum.guests.model.config.drives import is_cloudinit, is_disk_key
+from kvorum.guests.model.config.references import renamed, replaced, volume_references
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import ReplicaDisk, Verdict, local_disks
+from kvorum.guests.operations.migration import history
+from kvorum.guests.operations.snapshots.disks import present_disks, unlisted
+from kvorum.guests.operations.volumes.copying import fill
+from kvorum.guests.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.copies.point_snapshots import (
     CopyJudge,
     across_failover,

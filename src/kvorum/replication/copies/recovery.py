@@ -18,6 +18,7 @@ from dataclasses import replace
 
 import msgspec
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import durable
 from kvorum.core.error_codes import Cause, CodedText
 from kvorum.core.errors import Failure, KvorumError
@@ -25,17 +26,16 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import until
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import ReplicaDisk
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.registry import missing_folders
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.volumes.names import claim_name
-from kvorum.operations.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import Disk, GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import ReplicaDisk
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.registry import missing_folders
+from kvorum.guests.operations.volumes.names import claim_name
+from kvorum.guests.operations.volumes.unfinished import Unfinished, VolumeOperation
 from kvorum.replication.copies.clone import Original, copy_volume
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.copies.last_state import LastStates

@@ -5,10 +5,10 @@ A privilege on a VM covers only that VM's copies. Those of an earlier VM need th
 
 from __future__ import annotations
 
+from kvorum.api.declaration import Context
 from kvorum.core.errors import PermissionDenied
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.registry import Registry, config_file
-from kvorum.interface import Context
+from kvorum.guests.model.registry import Registry, config_file
 from kvorum.replication.copies.survey import KeptCopy
 from kvorum.replication.records import primary
 from kvorum.replication.records.index import LastState

@@ -14,9 +14,9 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests.config import Disk
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.snapshots.disks import present_disks, unlisted
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import Disk
+from kvorum.guests.operations.snapshots.disks import present_disks, unlisted
 from kvorum.replication.copies.point_snapshots import removal, spent_in_disks
 from kvorum.replication.records import primary
 from kvorum.replication.transfer.replicas import Replicas

@@ -18,12 +18,12 @@ import msgspec
 from msgspec.structs import replace
 
 from kvorum.core.errors import KvorumError
+from kvorum.core.keep import replicas as keeping
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import NOTHING, Permit, Thing
+from kvorum.core.keep.replicas import Promise
 from kvorum.core.reconciler import Reconciler
-from kvorum.guests.snapshot_tree import CURRENT
-from kvorum.keep import replicas as keeping
-from kvorum.keep import rules
-from kvorum.keep.permit import NOTHING, Permit, Thing
-from kvorum.keep.replicas import Promise
+from kvorum.guests.model.snapshot_tree import CURRENT
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.records import primary
 from kvorum.replication.records import replica as core

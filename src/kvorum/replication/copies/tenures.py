@@ -19,13 +19,13 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.reconciler import Reconciler
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.drives import is_foreign
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import local_disks
-from kvorum.guests.gate import Kind
-from kvorum.guests.registry import config_file
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.drives import is_foreign
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import local_disks
+from kvorum.guests.model.gate import Kind
+from kvorum.guests.model.registry import config_file
 from kvorum.replication.records import primary
 from kvorum.replication.records.contents import read_shared_storages, uuid_of
 from kvorum.replication.records.states import History

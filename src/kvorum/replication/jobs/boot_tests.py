@@ -17,6 +17,8 @@ from pathlib import Path
 import msgspec
 
 from kvorum import notifications
+from kvorum.api.declaration import TaskLog
+from kvorum.api.tasks.schedule import next_run
 from kvorum.backup.restore_test import boot
 from kvorum.backup.restore_test.isolation import FIRST_ID, IDS, memory_shortage
 from kvorum.core import durable, node_memory
@@ -25,19 +27,17 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.intents import SUFFIX, Intent, read_all
 from kvorum.core.reconciler import TICK_S, Reconciler
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests.configs import parse_config
-from kvorum.guests.gate import Origin
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.destroy import Removal
-from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.gate import Origin
+from kvorum.guests.operations.destroy import Removal
+from kvorum.guests.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies.clone import clone
 from kvorum.replication.jobs import notice
 from kvorum.replication.records.config import FILE, NO_BOOT_TEST, Job, jobs, jobs_to_here
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.storage import Storages
 from kvorum.store import Store
-from kvorum.tasks.schedule import next_run
 
 log = logging.getLogger(__name__)
 

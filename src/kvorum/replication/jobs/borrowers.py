@@ -13,12 +13,12 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.ids import VolumeId
 from kvorum.core.memo import Memo
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.drives import is_foreign
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import PointsInTime
-from kvorum.operations.point_in_time.operations import possible_drives
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import Disk, GuestConfig
+from kvorum.guests.model.config.drives import is_foreign
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.operations.point_in_time import PointsInTime
+from kvorum.guests.operations.point_in_time.operations import possible_drives
 from kvorum.replication.jobs.marks import Marks
 from kvorum.replication.records.config import jobs
 from kvorum.replication.sync.source import Sessions

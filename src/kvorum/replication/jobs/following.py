@@ -14,16 +14,16 @@ from dataclasses import replace
 from functools import partial
 from typing import NamedTuple
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.memo import MemoEach
 from kvorum.core.reconciler import Source, until
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.gate import BACKUP_LOCK, Kind
-from kvorum.guests.registry import SUSPENDED
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import Interrupted
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.gate import BACKUP_LOCK, Kind
+from kvorum.guests.model.registry import SUSPENDED
+from kvorum.guests.operations.point_in_time import Interrupted
 from kvorum.replication.copies import point_snapshots
 from kvorum.replication.copies.stray_points import history_of
 from kvorum.replication.jobs.borrowers import Borrowers

@@ -13,8 +13,8 @@ from collections import Counter
 import msgspec
 
 from kvorum.core.keyed_locks import KeyedLocks
-from kvorum.guests.gate import Kind, Operation, Participant
-from kvorum.guests.registry import config_file, path_on
+from kvorum.guests.model.gate import Kind, Operation, Participant
+from kvorum.guests.model.registry import config_file, path_on
 from kvorum.replication.records.freshness import Mark, mark_path
 from kvorum.replication.records.freshness_reader import read_mark
 from kvorum.store import Edit, Store, edit_files

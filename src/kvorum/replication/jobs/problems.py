@@ -7,7 +7,7 @@ from collections.abc import Callable, Collection, Sequence
 from kvorum.core import clock
 from kvorum.core.guest_types import GuestType, common_noun
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
-from kvorum.guests.registry import containers, owners
+from kvorum.guests.model.registry import containers, owners
 from kvorum.notifications import Event, outages
 from kvorum.replication.records import reports
 from kvorum.replication.records.config import jobs

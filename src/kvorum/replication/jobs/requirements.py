@@ -10,9 +10,9 @@ from collections.abc import Mapping
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.guests.config import Disk
-from kvorum.guests.gate import Kind, Operation, Origin, Participant
-from kvorum.guests.registry import Registry
+from kvorum.guests.model.config import Disk
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant
+from kvorum.guests.model.registry import Registry
 from kvorum.replication.records.age_limit import span
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.records.freshness_reader import FreshnessReader

@@ -24,9 +24,9 @@ from kvorum.core.memo import Memo
 from kvorum.core.reconciler import TICK_S, Reconciler, running, until
 from kvorum.core.task_lines import detail, prefixed, step
 from kvorum.core.waiting import until_first
-from kvorum.guests.registry import Registry, config_file
+from kvorum.guests.model.registry import Registry, config_file
+from kvorum.guests.operations.point_in_time import PointsInTime
 from kvorum.notifications import outages
-from kvorum.operations.point_in_time import PointsInTime
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.jobs import notice, schedule
 from kvorum.replication.jobs.following import Follower

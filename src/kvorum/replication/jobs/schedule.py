@@ -23,8 +23,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from types import MappingProxyType
 
+from kvorum.api.tasks.schedule import next_run
 from kvorum.core.calendar_event import CalendarEvent
-from kvorum.tasks.schedule import next_run
 
 FIRST_RETRY_S = 5.0
 LONGEST_RETRY_S = 300.0

@@ -8,17 +8,16 @@ import time
 from collections import Counter
 from collections.abc import Callable
 
-from kvorum.blocks.block_set import BlockSet
+from kvorum.api.declaration import TaskLog
 from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.reconciler import Reconciler
 from kvorum.core.recovery import DaemonLog
-from kvorum.guests.gate import BACKUP_LOCK, Kind
-from kvorum.guests.registry import SUSPENDED
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import BACKUP_LOCK, Kind
+from kvorum.guests.model.registry import SUSPENDED
 from kvorum.replication.copies.survey import HARMLESS_IN_SYNC
 from kvorum.replication.jobs.runner import Runner
 from kvorum.replication.jobs.schedule import FIRST_RETRY_S
@@ -29,6 +28,7 @@ from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.comparison import packed_within
 from kvorum.replication.transfer.source import Sender, bitmap_prefix
 from kvorum.replication.transfer.verification import Verification
+from kvorum.storage.blocks.block_set import BlockSet
 
 log = logging.getLogger(__name__)
 

@@ -6,11 +6,11 @@ import re
 from collections.abc import Iterator
 from dataclasses import replace
 
+from kvorum.api.declaration.file_entries import keys_of
 from kvorum.core.entry_checks import SCHEDULE, EntryType, Key, Known, Named, check_sections, missing
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import visible
 from kvorum.core.sections import Problem, Section
-from kvorum.interface.file_entries import keys_of
 from kvorum.replication.methods.job_list import CreateParameters
 from kvorum.replication.records.config import GUARDS, NO_BOOT_TEST, NO_SYNC, SYNC
 

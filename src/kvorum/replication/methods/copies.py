@@ -13,14 +13,8 @@ from dataclasses import replace
 import msgspec
 from pydantic import Field, field_validator
 
-from kvorum.access import put_in_pool
-from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import HandledBy, KvorumError, ParameterError, unknown_node
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.gate import Kind
-from kvorum.guests.registry import Registry
-from kvorum.guests.snapshot_tree import POINT_PREFIX
-from kvorum.interface import (
+from kvorum.api.access import put_in_pool
+from kvorum.api.declaration import (
     AnyOf,
     Boolean,
     Command,
@@ -38,10 +32,17 @@ from kvorum.interface import (
     method,
     on_behalf_of,
 )
-from kvorum.lifecycle import power
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.rights import Request, allowed_tags, check_rights
-from kvorum.operations.volumes.unfinished import Unfinished
+from kvorum.api.tasks.remote import wait_for_task
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import HandledBy, KvorumError, ParameterError, unknown_node
+from kvorum.guests.lifecycle import power
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.gate import Kind
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.model.snapshot_tree import POINT_PREFIX
+from kvorum.guests.operations.rights import Request, allowed_tags, check_rights
+from kvorum.guests.operations.volumes.unfinished import Unfinished
 from kvorum.replication.copies import clone, rights
 from kvorum.replication.copies.deletion import Deletion
 from kvorum.replication.copies.failed_primary import FailedPrimaries
@@ -54,7 +55,6 @@ from kvorum.replication.copies.survey import DISKS, KeptCopy
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
-from kvorum.tasks.remote import wait_for_task
 
 COPY_ID = r"^([0-9a-f]{16}|last-state-\d{8}-\d{6}|disks)$"
 _COPY_OR_JOB = COPY_ID.replace("|disks", r"|disks|\d+-\d+")

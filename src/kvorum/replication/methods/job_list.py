@@ -7,9 +7,7 @@ from typing import Annotated, Literal
 
 from pydantic import AfterValidator, Field
 
-from kvorum.core import sections
-from kvorum.core.errors import KvorumError
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -21,8 +19,10 @@ from kvorum.interface import (
     Schedule,
     method,
 )
-from kvorum.interface.formats import ScheduleOrNever, SchemaPattern
-from kvorum.interface.result_schema import Marked
+from kvorum.api.declaration.formats import ScheduleOrNever, SchemaPattern
+from kvorum.api.declaration.result_schema import Marked
+from kvorum.core import sections
+from kvorum.core.errors import KvorumError
 from kvorum.replication.records.config import FILE, GUARDS
 from kvorum.replication.records.retention import MAX_POINTS, normalized
 from kvorum.storage import prune

@@ -9,14 +9,7 @@ from typing import Literal
 import msgspec
 from pydantic import Field
 
-from kvorum.core.dependents import Affects, SubjectType
-from kvorum.core.error_codes import CodedWarning, ErrorCode
-from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
-from kvorum.core.guest_types import GuestType
-from kvorum.core.ids import VolumeId
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry, config_file, owners
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -25,6 +18,13 @@ from kvorum.interface import (
     Peers,
     method,
 )
+from kvorum.core.dependents import Affects, SubjectType
+from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.errors import KvorumError, ParameterError, Unreachable, check_node
+from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import Registry, config_file, owners
 from kvorum.replication.copies.guard import accept_disks
 from kvorum.replication.copies.inventory import Inventory
 from kvorum.replication.jobs.requirements import check_storage

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from typing import TypedDict
 
-from kvorum.guests.registry import owners
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Context,
     LoggedIn,
     NoParameters,
     method,
 )
+from kvorum.guests.model.registry import owners
 from kvorum.replication.copies import last_state_ids
 from kvorum.replication.records import primary
 from kvorum.replication.records.freshness_reader import FreshnessReader

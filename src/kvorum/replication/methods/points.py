@@ -6,9 +6,7 @@ import contextlib
 
 from pydantic import Field
 
-from kvorum.core.errors import ParameterError
-from kvorum.guests.gate import Kind
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -20,9 +18,11 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.lifecycle import power
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.rights import Request, check_rights
+from kvorum.core.errors import ParameterError
+from kvorum.guests.lifecycle import power
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind
+from kvorum.guests.operations.rights import Request, check_rights
 from kvorum.replication.methods.job_list import JobId, job_row
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.transfer.replicas import ReplicationError

@@ -7,8 +7,9 @@ from typing import NotRequired, TypedDict
 import msgspec
 from pydantic import Field
 
-from kvorum.interface import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.api.declaration import Boolean, Context, NodeName, NodeOnly, Parameters, Where, method
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.vm.synchronous.graph import node_obstacle
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.methods.job_list import JobId
 from kvorum.replication.records.replica import Replica, space
@@ -16,7 +17,6 @@ from kvorum.replication.sync.source import Sessions
 from kvorum.replication.transfer.messages import Change
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver, Request
-from kvorum.vm.synchronous.graph import node_obstacle
 
 _PATH = "/kvorum/nodes/{node}/replica/{id}"
 

@@ -10,8 +10,7 @@ from typing import Annotated, Literal
 
 from pydantic import Field
 
-from kvorum.guests.registry import Registry, owners
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Command,
     Context,
     Fields,
@@ -25,7 +24,8 @@ from kvorum.interface import (
     Work,
     method,
 )
-from kvorum.interface.result_schema import Marked
+from kvorum.api.declaration.result_schema import Marked
+from kvorum.guests.model.registry import Registry, owners
 from kvorum.replication.copies import rights
 from kvorum.replication.jobs.boot_tests import BootTests, Result, read_results
 from kvorum.replication.jobs.runner import Runner

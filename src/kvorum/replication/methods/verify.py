@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 
-from kvorum.interface import Command, Context, LoggedIn, Where, Work, method
+from kvorum.api.declaration import Command, Context, LoggedIn, Where, Work, method
 from kvorum.replication.jobs.verifier import Verifier
 from kvorum.replication.methods.job_list import job_row
 from kvorum.replication.methods.status import NodeJob

@@ -12,11 +12,11 @@ from collections.abc import Collection, Mapping
 
 import msgspec
 
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.drives import is_cloudinit
-from kvorum.guests.config.references import volume_references
-from kvorum.operations.migration.history import Step
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.drives import is_cloudinit
+from kvorum.guests.model.config.references import volume_references
+from kvorum.guests.operations.migration.history import Step
 from kvorum.replication.records.replica import Labels, Replica
 from kvorum.storage.names import owner
 

@@ -12,10 +12,10 @@ import msgspec
 
 from kvorum.core import sections
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import disk_ids
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import local_disks
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import local_disks
 from kvorum.replication.records import carried
 from kvorum.replication.records.replica import Replica, same_guest
 from kvorum.replication.records.states import State

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvorum.guests.registry import Registry
+from kvorum.guests.model.registry import Registry
 from kvorum.replication.records.config import jobs_of
 from kvorum.replication.records.record import Copy, Record, Role
 from kvorum.store import Store

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from kvorum.guests.gate import Kind, Operation, Participant
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.gate import Kind, Operation, Participant
 from kvorum.replication.records import primary
 
 _END_TRACKING = frozenset({Kind.MIGRATE, Kind.RESTORE, Kind.REASSIGN_DISK, Kind.TEMPLATE})

@@ -11,10 +11,10 @@ import functools
 import hashlib
 
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.document import Document
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import config_file, lock_of
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.document import Document
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import config_file, lock_of
 from kvorum.replication.records import record as records
 from kvorum.replication.records.contents import Needs, read_identity, uuid_of
 from kvorum.replication.records.record import Failover

@@ -21,6 +21,7 @@ from typing import Annotated
 
 import msgspec
 
+from kvorum.api.tasks.schedule import next_run
 from kvorum.core.calendar_event import CalendarEvent
 from kvorum.core.guest_types import GuestType
 from kvorum.replication.records import contents
@@ -31,7 +32,6 @@ from kvorum.replication.records.record import Record
 from kvorum.replication.records.replica import same_guest
 from kvorum.replication.records.reports import Report, SyncState
 from kvorum.store.absences import Absence
-from kvorum.tasks.schedule import next_run
 
 MARKS = "replicated"
 """The store's folder for the ``Mark`` of each guest."""

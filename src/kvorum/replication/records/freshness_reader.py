@@ -20,10 +20,10 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import Memo, MemoEach
 from kvorum.core.reconciler import Source
-from kvorum.guests import disk_ids
-from kvorum.guests.config.drives import is_foreign
-from kvorum.guests.configs import parse_config
-from kvorum.guests.fit import local_disks
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.config.drives import is_foreign
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.fit import local_disks
 from kvorum.replication.records import announcement, contents, failover, primary, reports
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.records.contents import Announced, Needs

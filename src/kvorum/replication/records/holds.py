@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
+from kvorum.core.keep.permit import NOTHING, Permit, Thing
+from kvorum.core.keep.replicas import UNDO_S, Holds
 from kvorum.core.stopwatches import Stopwatches
-from kvorum.keep.permit import NOTHING, Permit, Thing
-from kvorum.keep.replicas import UNDO_S, Holds
 from kvorum.replication.records.replica import Replica
 from kvorum.store import Store, rescue_marker
 

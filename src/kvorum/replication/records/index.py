@@ -18,7 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from kvorum.core.ids import VolumeId
-from kvorum.keep.permit import Thing
+from kvorum.core.keep.permit import Thing
 from kvorum.replication.records import primary
 from kvorum.replication.records.record import LAST_STATE_NAME
 from kvorum.replication.records.replica import Point, Replica, renamed, states, things

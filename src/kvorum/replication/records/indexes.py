@@ -18,7 +18,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import SUFFIX, Intent, Unreadable
-from kvorum.keep.permit import NOTHING, Permit
+from kvorum.core.keep.permit import NOTHING, Permit
 from kvorum.replication.records.index import Index, LastState, Records
 from kvorum.replication.records.replica import Replica
 from kvorum.storage.claims import Claim, Claimant, claims_of_damaged

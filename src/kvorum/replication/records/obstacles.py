@@ -6,11 +6,11 @@ import contextlib
 import functools
 from collections.abc import Collection, Mapping
 
-from kvorum.corosync import Configuration, DocumentError
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.gate import Operation
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.model.gate import Operation
 from kvorum.store import Store
+from kvorum.store.corosync import Configuration, DocumentError
 
 NOT_IN_SYNC = "is not in sync, because"
 """Leads to the obstacle in a run's log."""

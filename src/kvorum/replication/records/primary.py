@@ -23,13 +23,13 @@ from msgspec.structs import replace
 
 from kvorum.core import plain_text
 from kvorum.core.guest_types import GuestType
-from kvorum.guests import disk_ids, snapshot_tree
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.references import volume_references
-from kvorum.guests.configs import parse_config
-from kvorum.guests.disk_ids import Ids
-from kvorum.guests.registry import Registry, missing_folders
-from kvorum.keep.permit import Permit
+from kvorum.core.keep.permit import Permit
+from kvorum.guests.model import disk_ids, snapshot_tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.references import volume_references
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.disk_ids import Ids
+from kvorum.guests.model.registry import Registry, missing_folders
 from kvorum.replication.records import by_time, derived, failover, freshness, states
 from kvorum.replication.records import record as records
 from kvorum.replication.records.config import FILE, changed, has_job, jobs, jobs_of, turned

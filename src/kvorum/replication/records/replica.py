@@ -21,12 +21,12 @@ from typing import Protocol, TypeAlias
 import msgspec
 
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.configs import parse_config
-from kvorum.guests.snapshot_tree import POINT_PREFIX
-from kvorum.keep import replicas as keeping
-from kvorum.keep import rules
-from kvorum.keep.permit import NOTHING, Permit, Thing
-from kvorum.keep.replicas import NO_HOLDS, UNDO_S, Holds, Promise
+from kvorum.core.keep import replicas as keeping
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import NOTHING, Permit, Thing
+from kvorum.core.keep.replicas import NO_HOLDS, UNDO_S, Holds, Promise
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.snapshot_tree import POINT_PREFIX
 from kvorum.replication.records.retention import Dated, Retention, dated, in_disks
 from kvorum.replication.records.states import State
 from kvorum.storage.model import Stamp

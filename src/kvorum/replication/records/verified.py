@@ -9,12 +9,12 @@ from collections.abc import Mapping
 
 import msgspec
 
+from kvorum.api.tasks.schedule import next_run
 from kvorum.core import lenient
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
-from kvorum.guests.registry import Registry
+from kvorum.guests.model.registry import Registry
 from kvorum.replication.records.config import Job, jobs
 from kvorum.store import Edit, Store, edit_files
-from kvorum.tasks.schedule import next_run
 
 FOLDER = "verified"
 
@@ -50,7 +50,7 @@ class Entry(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     positions: Mapping[str, int] | None = None
     """The offset up to which each disk is verified, while a verification is under way."""
     is_routine: bool = False
-    """Is set with ``positions``. Otherwise Kvorum 0.6 and ``kvorum.upgrade`` distrust the replica."""
+    """Is set with ``positions``. Otherwise Kvorum 0.6 and ``workflows.upgrade`` distrust the replica."""
     damage: Mapping[str, str] = {}
     """A packed superset of each disk's blocks that differ, until they are mended."""
     is_kept: bool = False

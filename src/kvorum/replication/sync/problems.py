@@ -6,7 +6,7 @@ import time
 from collections.abc import Collection, Iterator, Sequence
 
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
-from kvorum.guests.registry import owners
+from kvorum.guests.model.registry import owners
 from kvorum.notifications import Event
 from kvorum.replication.records.config import jobs
 from kvorum.replication.records.freshness import Freshness

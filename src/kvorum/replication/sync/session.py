@@ -14,10 +14,11 @@ from kvorum.core import clock
 from kvorum.core.guest_errors import QmpError
 from kvorum.core.reconciler import Signal
 from kvorum.core.waiting import until_done
-from kvorum.guests.registry import path_on
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.qemu.guest import RunningGuest
-from kvorum.qemu.sync_nodes import Endpoint
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.registry import path_on
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.qemu.sync_nodes import Endpoint
+from kvorum.guests.vm.synchronous.graph import Graph, Phase
 from kvorum.replication.records import primary
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.record import Refused, Sync
@@ -25,7 +26,6 @@ from kvorum.replication.sync import protocol
 from kvorum.replication.sync.protocol import State, Step
 from kvorum.replication.transfer.source import Sender, bitmap_prefix
 from kvorum.store import Edit, edit_files
-from kvorum.vm.synchronous.graph import Graph, Phase
 
 log = logging.getLogger(__name__)
 

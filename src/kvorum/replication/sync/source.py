@@ -16,6 +16,7 @@ from collections.abc import AsyncIterator, Callable, Collection
 from dataclasses import dataclass
 from functools import partial
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.current_task import current_log
@@ -24,16 +25,16 @@ from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.core.reconciler import Reconciler, running
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.gate import BACKUP_LOCK, Kind, Operation, Origin, Participant
-from kvorum.interface import TaskLog
-from kvorum.lifecycle import disk_faults
-from kvorum.lifecycle.disk_failures import DiskFailures
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import PointsInTime
-from kvorum.operations.snapshots.quiesce import Quiesce
-from kvorum.qemu import block_nodes
-from kvorum.qemu.guest import RunningGuest
+from kvorum.guests.lifecycle import disk_faults
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.model.gate import BACKUP_LOCK, Kind, Operation, Origin, Participant
+from kvorum.guests.operations.point_in_time import PointsInTime
+from kvorum.guests.operations.snapshots.quiesce import Quiesce
+from kvorum.guests.qemu import block_nodes
+from kvorum.guests.qemu.guest import RunningGuest
+from kvorum.guests.vm.synchronous.graph import Graph
 from kvorum.replication.records import obstacles, primary, reports
 from kvorum.replication.records.config import FILE, Job, jobs, sync_job
 from kvorum.replication.records.freshness_reader import FreshnessReader
@@ -47,7 +48,6 @@ from kvorum.replication.transfer.renewal import tpm_digest
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import InSync, MustLeave, Sender, Sent, bitmap_prefix, replicated
 from kvorum.storage import Storages
-from kvorum.vm.synchronous.graph import Graph
 
 log = logging.getLogger(__name__)
 

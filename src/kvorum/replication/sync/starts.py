@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from kvorum.guests import disk_ids
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids
 from kvorum.replication.records import primary
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.obstacles import session_keys

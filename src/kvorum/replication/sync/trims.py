@@ -10,12 +10,12 @@ from __future__ import annotations
 import datetime
 from collections.abc import Mapping
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import KvorumError
-from kvorum.guests.config import Disk
-from kvorum.guests.gate import Origin
-from kvorum.interface import TaskLog
-from kvorum.lifecycle.manager import TRIM_S, GuestManager
+from kvorum.guests.lifecycle.manager import TRIM_S, GuestManager
+from kvorum.guests.model.config import Disk
+from kvorum.guests.model.gate import Origin
 from kvorum.replication.records.config import Job
 
 

@@ -16,13 +16,13 @@ from collections.abc import Callable, Mapping
 import msgspec
 
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.disk_ids import Ids
-from kvorum.keep import rules
-from kvorum.keep.permit import Permit
-from kvorum.operations.migration.copies import Copy, LeavesSync, Turn
-from kvorum.operations.volumes.unfinished import Departure
-from kvorum.qemu.sync_nodes import Endpoint
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Permit
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.disk_ids import Ids
+from kvorum.guests.operations.migration.copies import Copy, LeavesSync, Turn
+from kvorum.guests.operations.volumes.unfinished import Departure
+from kvorum.guests.qemu.sync_nodes import Endpoint
 from kvorum.replication.records import primary
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.replica import states

@@ -25,10 +25,10 @@ from typing import Annotated, Protocol
 import msgspec
 from cryptography.hazmat.primitives.poly1305 import Poly1305
 
-from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
-from kvorum.blocks.copier import own_thread
-from kvorum.blocks.nbd import Extent, NbdClient
 from kvorum.replication.transfer.replicas import ReplicationError
+from kvorum.storage.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.storage.blocks.copier import own_thread
+from kvorum.storage.blocks.nbd import Extent, NbdClient
 
 DIGEST_BYTES = 16
 WINDOW_BYTES = 4 << 30

@@ -16,8 +16,8 @@ from contextlib import AbstractAsyncContextManager
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.config import GuestConfig
-from kvorum.operations.volumes.names import claim_name
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.operations.volumes.names import claim_name
 from kvorum.replication.records.carried import TPM
 from kvorum.replication.records.replica import PREFIX, Replica
 from kvorum.replication.transfer.messages import KEPT

@@ -17,12 +17,12 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import GuestConfig
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
-from kvorum.operations.snapshots.states import copy_snapshots, open_state
-from kvorum.operations.volumes.unfinished import Departure
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Thing
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.operations.snapshots.states import copy_snapshots, open_state
+from kvorum.guests.operations.volumes.unfinished import Departure
 from kvorum.replication.records import carried, primary
 from kvorum.replication.records.contents import identity, read_shared_storages, uuid_of
 from kvorum.replication.records.replica import NO_JOB, PREFIX, Labels, Point, Replica, aside_id

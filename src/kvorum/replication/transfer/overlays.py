@@ -22,10 +22,10 @@ import msgspec
 
 from kvorum.core import durable
 from kvorum.core.intents import SUFFIX, Intent, read_all
+from kvorum.guests.vm.synchronous.server import ReplicaServer
 from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.storage import Source
 from kvorum.storage.images import operations
-from kvorum.vm.synchronous.server import ReplicaServer
 
 FOLDER = ".overlays"
 """The folder beside the guests' folders of a directory storage."""

@@ -6,8 +6,8 @@ import asyncio
 from collections.abc import Awaitable, Callable
 from typing import TypeVar
 
+from kvorum.api.declaration import TaskLog
 from kvorum.core.guest_errors import GuestLocked
-from kvorum.interface import TaskLog
 
 T = TypeVar("T")
 PLACES = 8

@@ -11,8 +11,8 @@ from collections.abc import Awaitable, Callable, Iterator
 
 from kvorum.core import clock
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.status.statistics import read_records
-from kvorum.lifecycle.manager import GuestManager
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.status.statistics import read_records
 from kvorum.replication.records.config import Job
 
 BUSY_BYTES_S = 256 << 10

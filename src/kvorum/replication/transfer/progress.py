@@ -8,15 +8,15 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from dataclasses import dataclass, field
 
-from kvorum.blocks import copier
-from kvorum.blocks.block_set import BLOCK_BYTES, BlockSet
+from kvorum.api.declaration import TaskLog
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.reconciler import Reconciler, running
 from kvorum.core.task_lines import detail
-from kvorum.interface import TaskLog
 from kvorum.replication.records.replica import Draft
 from kvorum.replication.transfer.comparison import Comparison, all_blocks, packed_within
+from kvorum.storage.blocks import copier
+from kvorum.storage.blocks.block_set import BLOCK_BYTES, BlockSet
 
 DRAFT_S = 5.0
 _DRAFT_CHARACTERS = 128 << 10

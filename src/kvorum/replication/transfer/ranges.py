@@ -8,10 +8,10 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from kvorum.blocks import copier
-from kvorum.blocks.copier import Export, Progress
-from kvorum.operations.point_in_time import Extent, PointDisk
-from kvorum.operations.rate import RateLimiter
+from kvorum.guests.operations.point_in_time import Extent, PointDisk
+from kvorum.guests.operations.rate import RateLimiter
+from kvorum.storage.blocks import copier
+from kvorum.storage.blocks.copier import Export, Progress
 
 MAX_THREADS = 8
 """The maximum number of threads for all disks of a guest."""

@@ -7,18 +7,18 @@ from collections.abc import Mapping
 from functools import partial
 from pathlib import Path
 
-from kvorum.blocks import storage_daemon
-from kvorum.blocks.nbd import NbdClient
 from kvorum.core import durable
 from kvorum.core.ids import VolumeId
-from kvorum.operations.point_in_time.points import allocation
-from kvorum.qemu import sync_nodes as session_nodes
-from kvorum.qemu.transport.remote import connect_nbd
-from kvorum.qemu.transport.serving import Endpoint, serve_locally
+from kvorum.guests.operations.point_in_time.points import allocation
+from kvorum.guests.qemu import sync_nodes as session_nodes
+from kvorum.guests.qemu.transport.remote import connect_nbd
+from kvorum.guests.qemu.transport.serving import Endpoint, serve_locally
 from kvorum.replication.records.replica import Replica
 from kvorum.replication.transfer.comparison import LocalSide
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.storage import Source, Storages
+from kvorum.storage.blocks import storage_daemon
+from kvorum.storage.blocks.nbd import NbdClient
 from kvorum.storage.images.protocol import has_file
 
 READ_BYTES = 256 << 10

@@ -8,11 +8,11 @@ import hashlib
 import time
 from typing import NamedTuple
 
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import running
-from kvorum.qemu.tracking.record import Changes
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.operations.point_in_time import running
+from kvorum.guests.qemu.tracking.record import Changes
 from kvorum.replication.records.carried import TPM
 from kvorum.replication.records.config import Job
 from kvorum.replication.transfer.source import Sender, Sent, bitmap_prefix, replicated

@@ -18,12 +18,12 @@ from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import Unreadable
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import NOTHING, Permit, Thing
+from kvorum.core.keep.replicas import NO_HOLDS, Holds
 from kvorum.core.reconciler import Signal
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.keep import rules
-from kvorum.keep.permit import NOTHING, Permit, Thing
-from kvorum.keep.replicas import NO_HOLDS, Holds
-from kvorum.qemu.transport.serving import OpenVolumes
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.qemu.transport.serving import OpenVolumes
 from kvorum.replication.records import carried
 from kvorum.replication.records import replica as core
 from kvorum.replication.records.indexes import Indexes, vmid_of

@@ -16,28 +16,26 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.blocks import storage_daemon
-from kvorum.blocks.block_set import BlockSet
+from kvorum.api.declaration import TaskLog
 from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged
+from kvorum.core.keep import going_back
+from kvorum.core.keep.going_back import Match
+from kvorum.core.keep.permit import Permit, Thing
 from kvorum.core.recovery import DaemonLog, Finisher, Pending, Urgency
 from kvorum.core.task_lines import result
-from kvorum.guests import disk_ids, replaced_disks
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.config import Disk, GuestConfig
-from kvorum.guests.config.devices import render_size
-from kvorum.guests.gate import Kind, Operation, Origin, locked
-from kvorum.interface import TaskLog
-from kvorum.keep import going_back
-from kvorum.keep.going_back import Match
-from kvorum.keep.permit import Permit, Thing
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import Extent, PointDisk
-from kvorum.operations.rate import RateLimiter
-from kvorum.qemu.transport.remote import connect_nbd
-from kvorum.qemu.transport.serving import Endpoint
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids, replaced_disks
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.config import Disk, GuestConfig
+from kvorum.guests.model.config.devices import render_size
+from kvorum.guests.model.gate import Kind, Operation, Origin, locked
+from kvorum.guests.operations.point_in_time import Extent, PointDisk
+from kvorum.guests.operations.rate import RateLimiter
+from kvorum.guests.qemu.transport.remote import connect_nbd
+from kvorum.guests.qemu.transport.serving import Endpoint
 from kvorum.replication.records import contents, failover
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.records.replica import ROLLBACK_LOCK
@@ -46,6 +44,8 @@ from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.source import MIB, Sender, bitmap_prefix, replicated, size_of
 from kvorum.storage import StorageError, Storages
+from kvorum.storage.blocks import storage_daemon
+from kvorum.storage.blocks.block_set import BlockSet
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.roles.snapshots import Snapshots
 from kvorum.storage.space import Need

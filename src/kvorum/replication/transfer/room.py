@@ -12,15 +12,15 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from kvorum.blocks.block_set import BLOCK_BYTES
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests.registry import Registry
-from kvorum.operations.point_in_time import Extent, NbdError, PointDisk
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.operations.point_in_time import Extent, NbdError, PointDisk
 from kvorum.replication.records.config import Job
 from kvorum.replication.transfer.target import Ready
 from kvorum.storage import Storages, statistics
+from kvorum.storage.blocks.block_set import BLOCK_BYTES
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.space import Statuses, guarded, shortage

@@ -23,15 +23,16 @@ from pathlib import Path
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep.permit import Permit
 from kvorum.core.reconciler import Signal
-from kvorum.guests import snapshot_tree as tree
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry
-from kvorum.keep.permit import Permit
-from kvorum.operations.snapshots.disks import unlisted
-from kvorum.qemu.host_resources import HostResources
-from kvorum.qemu.sync_nodes import Endpoint
-from kvorum.qemu.transport.serving import OpenVolumes
+from kvorum.guests.model import snapshot_tree as tree
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import Registry
+from kvorum.guests.operations.snapshots.disks import unlisted
+from kvorum.guests.qemu.host_resources import HostResources
+from kvorum.guests.qemu.sync_nodes import Endpoint
+from kvorum.guests.qemu.transport.serving import OpenVolumes
+from kvorum.guests.vm.synchronous.server import ReplicaServer
 from kvorum.replication.records import primary
 from kvorum.replication.records.obstacles import session_keys
 from kvorum.replication.records.record import Sync
@@ -48,7 +49,6 @@ from kvorum.storage.opened import OpenVolume
 from kvorum.storage.snapshot_cost import has_slow_snapshots
 from kvorum.storage.space import shortage
 from kvorum.store import Store
-from kvorum.vm.synchronous.server import ReplicaServer
 
 log = logging.getLogger(__name__)
 

@@ -17,20 +17,19 @@ from typing import Protocol
 
 import msgspec
 
-from kvorum.blocks.copier import Export
+from kvorum.api.declaration import TaskLog
 from kvorum.core import durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
 from kvorum.core.task_lines import detail
-from kvorum.guests.configs import parse_config
-from kvorum.interface import TaskLog
-from kvorum.operations.migration import differences, history
-from kvorum.operations.migration.history import PRESENT, Step
-from kvorum.operations.point_in_time import Extent, PointDisk, PointInTime
-from kvorum.operations.rate import RateLimiter
-from kvorum.operations.snapshots.states import known_changes, open_state
-from kvorum.qemu.transport.remote import connect_nbd
-from kvorum.qemu.transport.serving import Endpoint, serve_locally
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.operations.migration import differences, history
+from kvorum.guests.operations.migration.history import PRESENT, Step
+from kvorum.guests.operations.point_in_time import Extent, PointDisk, PointInTime
+from kvorum.guests.operations.rate import RateLimiter
+from kvorum.guests.operations.snapshots.states import known_changes, open_state
+from kvorum.guests.qemu.transport.remote import connect_nbd
+from kvorum.guests.qemu.transport.serving import Endpoint, serve_locally
 from kvorum.replication.records import carried
 from kvorum.replication.records.carried import START
 from kvorum.replication.records.config import Job
@@ -40,6 +39,7 @@ from kvorum.replication.transfer.ranges import copy
 from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.target import Ready
 from kvorum.storage import StorageError, Storages
+from kvorum.storage.blocks.copier import Export
 
 _USER = "a replication"
 

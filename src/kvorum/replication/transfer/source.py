@@ -14,31 +14,29 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.blocks.block_set import BlockSet
-from kvorum.blocks.copier import own_thread
+from kvorum.api.declaration import Peers, TaskLog
 from kvorum.core import reconciler
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged, GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep.replicas import UNDO_S
 from kvorum.core.stopwatches import Stopwatches
 from kvorum.core.task_lines import detail
-from kvorum.guests import disk_ids
-from kvorum.guests.config import Disk as GuestDisk
-from kvorum.guests.config import GuestConfig
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.guests.config.drives import is_foreign
-from kvorum.guests.config.references import foreign_message, volume_references
-from kvorum.guests.gate import Kind
-from kvorum.interface import Peers, TaskLog
-from kvorum.keep.replicas import UNDO_S
-from kvorum.lifecycle.disk_faults import is_short
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.point_in_time import Extent, Interrupted, PointDisk, PointInTime, PointsInTime
-from kvorum.operations.rate import RateLimiter
-from kvorum.qemu.tracking.record import REPLICATION
-from kvorum.qemu.transport.remote import Connections
-from kvorum.qemu.transport.serving import Endpoint
+from kvorum.guests.lifecycle.disk_faults import is_short
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model import disk_ids
+from kvorum.guests.model.config import Disk as GuestDisk
+from kvorum.guests.model.config import GuestConfig
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.model.config.drives import is_foreign
+from kvorum.guests.model.config.references import foreign_message, volume_references
+from kvorum.guests.model.gate import Kind
+from kvorum.guests.operations.point_in_time import Extent, Interrupted, PointDisk, PointInTime, PointsInTime
+from kvorum.guests.operations.rate import RateLimiter
+from kvorum.guests.qemu.tracking.record import REPLICATION
+from kvorum.guests.qemu.transport.remote import Connections
+from kvorum.guests.qemu.transport.serving import Endpoint
 from kvorum.replication.records import carried, primary
 from kvorum.replication.records.config import Job, jobs
 from kvorum.replication.records.contents import read_identity, read_shared_storages, uuid_of
@@ -65,6 +63,8 @@ from kvorum.replication.transfer.room import Room
 from kvorum.replication.transfer.snapshot_source import SnapshotSender
 from kvorum.replication.transfer.target import Ready, Request
 from kvorum.storage import Storages
+from kvorum.storage.blocks.block_set import BlockSet
+from kvorum.storage.blocks.copier import own_thread
 from kvorum.storage.renames import stamp_of
 
 TRIM_BYTES = 2 << 20

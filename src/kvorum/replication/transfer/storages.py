@@ -13,20 +13,20 @@ from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
 
-from kvorum.blocks import storage_daemon
-from kvorum.blocks.copier import Export, Progress
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
-from kvorum.guests.claims import guests_naming
-from kvorum.guests.registry import config_file
-from kvorum.keep.permit import Permit, Thing
-from kvorum.operations.migration import differences
-from kvorum.operations.rate import RateLimiter
-from kvorum.qemu.transport.serving import serve_locally
+from kvorum.core.keep.permit import Permit, Thing
+from kvorum.guests.model.claims import guests_naming
+from kvorum.guests.model.registry import config_file
+from kvorum.guests.operations.migration import differences
+from kvorum.guests.operations.rate import RateLimiter
+from kvorum.guests.qemu.transport.serving import serve_locally
 from kvorum.replication.records.replica import PREFIX
 from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.volumes import Volumes
 from kvorum.storage import Source, StorageError, StorageKind, Storages
+from kvorum.storage.blocks import storage_daemon
+from kvorum.storage.blocks.copier import Export, Progress
 from kvorum.storage.claims import VolumeNeeded
 from kvorum.storage.errors import NotADiskImage, NoVolume
 from kvorum.storage.images.qcow2_snapshots import is_present_state

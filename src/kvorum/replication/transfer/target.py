@@ -16,21 +16,20 @@ from pathlib import Path
 
 import msgspec
 
-from kvorum.blocks import storage_daemon
 from kvorum.core import clock, durable
 from kvorum.core.errors import KvorumError
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Permit
 from kvorum.core.keyed_locks import KeyedLocks
 from kvorum.core.reconciler import until
-from kvorum.guests.config.devices import render_size
-from kvorum.guests.configs import parse_config
-from kvorum.guests.registry import Registry, config_file
-from kvorum.keep import rules
-from kvorum.keep.permit import Permit
-from kvorum.operations.migration import network
-from kvorum.operations.migration.transport import cluster_transport
-from kvorum.qemu import sync_nodes as session_nodes
-from kvorum.qemu.transport.serving import Endpoint, OpenVolumes, Served, serve, serve_for_writing
+from kvorum.guests.model.config.devices import render_size
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.registry import Registry, config_file
+from kvorum.guests.operations.migration import network
+from kvorum.guests.operations.migration.transport import cluster_transport
+from kvorum.guests.qemu import sync_nodes as session_nodes
+from kvorum.guests.qemu.transport.serving import Endpoint, OpenVolumes, Served, serve, serve_for_writing
 from kvorum.replication.records import primary
 from kvorum.replication.records import replica as core
 from kvorum.replication.records.config import jobs
@@ -47,6 +46,7 @@ from kvorum.replication.transfer.replicas import Replicas, ReplicationError
 from kvorum.replication.transfer.reserve import watch_reserve
 from kvorum.replication.transfer.session_host import SessionHost
 from kvorum.storage import Source, Storages, identities
+from kvorum.storage.blocks import storage_daemon
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.renames import Renames
 from kvorum.storage.snapshot_cost import has_slow_snapshots, is_short

@@ -14,18 +14,18 @@ from dataclasses import dataclass, field
 
 import msgspec
 
-from kvorum.blocks.block_set import BlockSet
+from kvorum.api.declaration import TaskLog
 from kvorum.core.guest_errors import GuestLocked
 from kvorum.core.reconciler import until
 from kvorum.core.task_lines import result
-from kvorum.guests.config.devices import STATE_DISKS
-from kvorum.interface import TaskLog
-from kvorum.operations.point_in_time import PointDisk, PointInTime
+from kvorum.guests.model.config.devices import STATE_DISKS
+from kvorum.guests.operations.point_in_time import PointDisk, PointInTime
 from kvorum.replication.records.config import Job
 from kvorum.replication.records.replica import Replica, Send, send_mode
 from kvorum.replication.transfer.comparison import all_blocks, blocks_of
 from kvorum.replication.transfer.progress import time_left
 from kvorum.replication.transfer.source import MIB, Sender, size_of
+from kvorum.storage.blocks.block_set import BlockSet
 
 SLOW_BYTES_S = 50 << 20
 LISTED_RANGES = 10

@@ -6,7 +6,7 @@ import secrets
 from abc import ABC, abstractmethod
 from collections.abc import Callable
 
-from kvorum.keep.permit import Permit
+from kvorum.core.keep.permit import Permit
 from kvorum.replication.records.replica import PREFIX
 
 

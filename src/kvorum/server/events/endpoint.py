@@ -19,16 +19,16 @@ from typing import TYPE_CHECKING
 
 from aiohttp import web
 
+from kvorum.api.declaration import ROOT, Authority, Identity, Services, to_json
+from kvorum.api.tasks.follow import Follower, LogEnd, LogEvent, LogLine, LogProgress
 from kvorum.core import loading
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import AuthenticationError, KvorumError, PermissionDenied
 from kvorum.core.reconciler import TICK_S, Reconciler, running
 from kvorum.core.waiting import until_first
-from kvorum.interface import ROOT, Authority, Identity, Services, to_json
 from kvorum.node.event_data import End, Line, Notice, Progress
 from kvorum.server.events.ring import Lagged, Right, Ring
 from kvorum.store import Store, viewers
-from kvorum.tasks.follow import Follower, LogEnd, LogEvent, LogLine, LogProgress
 
 if TYPE_CHECKING:
     from kvorum.server.events.sources import Sources

@@ -18,21 +18,21 @@ import asyncio
 import re
 from collections.abc import Callable, Mapping
 
-from kvorum.access.files import user_cfg
+from kvorum.api.access.files import user_cfg
+from kvorum.api.declaration import Services, plain, to_json
+from kvorum.api.tasks import cluster_tasks
+from kvorum.api.tasks.cluster_tasks import cluster_rows
 from kvorum.cluster import planned
 from kvorum.cluster.qdevice import vote
 from kvorum.core import clock
 from kvorum.core.ids import Upid
 from kvorum.core.reconciler import Reconciler
-from kvorum.interface import Services, plain, to_json
+from kvorum.monitoring.problems import report
+from kvorum.monitoring.problems.findings import all_causes
 from kvorum.node.event_data import FileChange, MembershipChange, Removal
 from kvorum.node.resource_rows import ResourceRows
-from kvorum.problems import report
-from kvorum.problems.findings import all_causes
 from kvorum.server.events.ring import Right, Ring
 from kvorum.store import Store
-from kvorum.tasks import cluster_tasks
-from kvorum.tasks.cluster_tasks import cluster_rows
 
 SAMPLE_S = 1.0
 SETTLE_S = 0.05

@@ -20,7 +20,7 @@ from urllib.parse import quote
 
 import aiohttp
 
-from kvorum.access import SpiceTicket
+from kvorum.api.access import SpiceTicket
 from kvorum.core.errors import KvorumError
 from kvorum.core.spice_names import PROXY_PORT
 from kvorum.core.waiting import until_first

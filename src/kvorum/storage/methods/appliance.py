@@ -6,9 +6,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.core import ids
-from kvorum.core.errors import ParameterError, PermissionDenied
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Context,
     LoggedIn,
     NodeName,
@@ -18,6 +16,8 @@ from kvorum.interface import (
     Where,
     method,
 )
+from kvorum.core import ids
+from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.storage.errors import NotAnAppliance
 from kvorum.storage.imports import ova, ovf
 from kvorum.storage.imports.vmware import plan, sources

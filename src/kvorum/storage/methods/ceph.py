@@ -6,8 +6,7 @@ from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.core.errors import KvorumError
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Context,
     Fields,
     NodeName,
@@ -18,6 +17,7 @@ from kvorum.interface import (
     Where,
     method,
 )
+from kvorum.core.errors import KvorumError
 from kvorum.storage.ceph_health import on_ceph
 from kvorum.storage.kinds.rbd.connection import OnCeph
 from kvorum.storage.storages import Storages

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from kvorum.interface import Context, LoggedIn, Parameters, method
+from kvorum.api.declaration import Context, LoggedIn, Parameters, method
 from kvorum.storage.descriptions import KindDescription, describe
 from kvorum.storage.kinds.registry import KINDS
 

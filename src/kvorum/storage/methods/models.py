@@ -6,9 +6,7 @@ from typing import Annotated
 
 from pydantic import AfterValidator, Field
 
-from kvorum.core.errors import ParameterError
-from kvorum.core.ids import VolumeId
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Context,
     NodeName,
     Parameters,
@@ -18,6 +16,8 @@ from kvorum.interface import (
     list_of,
     split_list,
 )
+from kvorum.core.errors import ParameterError
+from kvorum.core.ids import VolumeId
 from kvorum.storage.config import CONTENT_TYPES
 
 Row = dict[str, object]

@@ -7,8 +7,8 @@ from typing import TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Command, Context, LoggedIn, NodeName, Parameters, Privilege, Where, method
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Command, Context, LoggedIn, NodeName, Parameters, Privilege, Where, method
 from kvorum.storage.kinds.network import scan
 from kvorum.storage.kinds.network.scan import Export, Share
 from kvorum.storage.kinds.network.settings import host, server_error

@@ -6,8 +6,8 @@ import asyncio
 
 from pydantic import Field
 
+from kvorum.api.declaration import Command, Context, NodeName, Parameters, Privilege, Where, method
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Command, Context, NodeName, Parameters, Privilege, Where, method
 from kvorum.storage.kinds.iscsi import initiator
 from kvorum.storage.kinds.iscsi.initiator import Target
 

@@ -7,8 +7,8 @@ from typing import TypedDict
 
 from pydantic import Field
 
+from kvorum.api.declaration import Command, Context, NodeName, Parameters, Privilege, Where, method
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Command, Context, NodeName, Parameters, Privilege, Where, method
 from kvorum.storage.host import programs
 from kvorum.storage.kinds.lvm import commands, locator
 from kvorum.storage.kinds.lvm.base import name_error

@@ -7,8 +7,8 @@ from typing import NotRequired, TypedDict
 import msgspec
 from pydantic import Field
 
+from kvorum.api.declaration import Command, Context, NodeName, Parameters, Privilege, Where, method
 from kvorum.core.errors import ParameterError
-from kvorum.interface import Command, Context, NodeName, Parameters, Privilege, Where, method
 from kvorum.storage.kinds.pbs import settings
 from kvorum.storage.kinds.pbs.datastore import in_own_thread
 from kvorum.storage.kinds.pbs.server import PORT, Action, Client

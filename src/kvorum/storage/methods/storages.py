@@ -8,13 +8,8 @@ from typing import Annotated, Any, NotRequired, TypedDict
 
 from pydantic import ConfigDict, Field
 
-from kvorum.access import objects
-from kvorum.core import ids
-from kvorum.core.dependents import Affects, SubjectType
-from kvorum.core.error_codes import CodedWarning, ErrorCode
-from kvorum.core.errors import ParameterError
-from kvorum.core.stored_secrets import require_again
-from kvorum.interface import (
+from kvorum.api.access import objects
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -31,8 +26,13 @@ from kvorum.interface import (
     method,
     split_list,
 )
-from kvorum.interface.result_schema import Marked
-from kvorum.keep.permit import NOTHING
+from kvorum.api.declaration.result_schema import Marked
+from kvorum.core import ids
+from kvorum.core.dependents import Affects, SubjectType
+from kvorum.core.error_codes import CodedWarning, ErrorCode
+from kvorum.core.errors import ParameterError
+from kvorum.core.keep.permit import NOTHING
+from kvorum.core.stored_secrets import require_again
 from kvorum.storage import named_by, old_keys, prune
 from kvorum.storage.config import (
     COMMON_KEYS,

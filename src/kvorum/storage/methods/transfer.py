@@ -7,11 +7,7 @@ from typing import Literal, NotRequired, TypedDict
 
 from pydantic import Field
 
-from kvorum.core import task_lines
-from kvorum.core.error_codes import ErrorCode
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.core.ids import VolumeId
-from kvorum.interface import (
+from kvorum.api.declaration import (
     AllOf,
     AnyOf,
     Boolean,
@@ -25,6 +21,10 @@ from kvorum.interface import (
     Work,
     method,
 )
+from kvorum.core import task_lines
+from kvorum.core.error_codes import ErrorCode
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.ids import VolumeId
 from kvorum.storage.arrival import IncomingFile, Outcome, destination_of, has_checksum
 from kvorum.storage.claims import Strength
 from kvorum.storage.download_rights import address_filter

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from typing import Literal, TypedDict
 
+from kvorum.api.declaration import Context, Where, method
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VMID_MIN, VolumeId
-from kvorum.interface import Context, Where, method
 from kvorum.storage import names, rights
 from kvorum.storage.errors import StorageError
 from kvorum.storage.methods.models import AUDIT, NodeStoragePath

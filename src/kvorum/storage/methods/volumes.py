@@ -11,12 +11,7 @@ from typing import Annotated, TypeVar
 import msgspec
 from pydantic import Field
 
-from kvorum.core.dependents import Affects, SubjectType
-from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.core.guest_types import GuestType
-from kvorum.core.ids import VolumeId
-from kvorum.core.task_lines import result
-from kvorum.interface import (
+from kvorum.api.declaration import (
     Boolean,
     Command,
     Context,
@@ -34,8 +29,13 @@ from kvorum.interface import (
     method,
     split_list,
 )
-from kvorum.keep import rules
-from kvorum.keep.permit import Thing
+from kvorum.core.dependents import Affects, SubjectType
+from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
+from kvorum.core.guest_types import GuestType
+from kvorum.core.ids import VolumeId
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Thing
+from kvorum.core.task_lines import result
 from kvorum.storage import backup_news, identities, names, pin_limit, prune, rights
 from kvorum.storage.backup_news import News
 from kvorum.storage.claims import Strength, VolumeNeeded

@@ -6,7 +6,7 @@ from abc import abstractmethod
 from typing import final
 
 from kvorum.core.ids import VolumeId
-from kvorum.keep.permit import Permit, Thing
+from kvorum.core.keep.permit import Permit, Thing
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kind import StorageKind
 from kvorum.storage.roles.disks import GuestDisks

@@ -26,8 +26,8 @@ from kvorum.store.disk.checkpointer import Checkpointer
 from kvorum.store.disk.flush import Flusher
 from kvorum.store.disk.folder import TEMPORARY_ERRORS
 from kvorum.store.disk.journal import Journal
+from kvorum.store.disk.kernel_flusher import flusher
 from kvorum.store.protocol.events import Record
-from kvorum.store.tuning.kernel_flusher import flusher
 
 log = logging.getLogger(__name__)
 

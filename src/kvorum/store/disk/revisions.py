@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 
 from kvorum.core.errors import KvorumError
-from kvorum.store.ipc.messages import Revision
+from kvorum.store.revision import Revision
 
 _ONE = """SELECT id, time, version, who, node, length(before), before FROM history
 WHERE path = ? AND id = ?"""

@@ -13,9 +13,9 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING
 
 from kvorum.core.errors import Conflict
-from kvorum.corosync import Configuration, DocumentError, judge
-from kvorum.corosync.own_check import check_with_corosync
 from kvorum.store.api import Operation, Rename, Write
+from kvorum.store.corosync import Configuration, DocumentError, judge
+from kvorum.store.corosync.own_check import check_with_corosync
 
 if TYPE_CHECKING:
     from kvorum.store.group.membership import MembershipSource

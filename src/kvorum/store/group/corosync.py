@@ -20,9 +20,9 @@ from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
 from kvorum.core import clock
-from kvorum.corosync import CorosyncBusy, CorosyncError, CorosyncGone, Flag, Quorum, RingId, Votequorum
-from kvorum.corosync.cpg import Address, Cpg, Departure
-from kvorum.corosync.handle import open_with_retry
+from kvorum.store.corosync import CorosyncBusy, CorosyncError, CorosyncGone, Flag, Quorum, RingId, Votequorum
+from kvorum.store.corosync.cpg import Address, Cpg, Departure
+from kvorum.store.corosync.handle import open_with_retry
 from kvorum.store.group.datagrams import PORT, DatagramTransport
 from kvorum.store.protocol.events import DatagramReceived, Deliver, Event, Left, MembersChanged
 from kvorum.store.protocol.messages import Ballot

@@ -21,8 +21,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from kvorum.corosync import Configuration, DocumentError, Section
-from kvorum.corosync.timeouts import (
+from kvorum.store.corosync import Configuration, DocumentError, Section
+from kvorum.store.corosync.timeouts import (
     DEFAULT_COEFFICIENT_MS,
     DEFAULT_TOKEN_MS,
     failure_detection_seconds,

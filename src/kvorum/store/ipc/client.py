@@ -15,9 +15,9 @@ from kvorum.core.errors import KvorumError, NoQuorum, OutcomeUnknown, Unreachabl
 from kvorum.core.reconciler import Reconciler
 from kvorum.store.api import Change, Expect, File, Membership, Operation, Store, check_value
 from kvorum.store.ipc import messages
-from kvorum.store.ipc.messages import Revision
 from kvorum.store.names import check_lease
 from kvorum.store.published_values import PublishedValues
+from kvorum.store.revision import Revision
 from kvorum.store.tree import Tree
 
 log = logging.getLogger(__name__)

@@ -14,8 +14,8 @@ from typing import Any
 
 from image_servers import entry, oci_archive, tar_of
 
-from kvorum.lab.cache import cache_dir, cached_folder
-from kvorum.lab.rootfs import cached_root, in_root
+from kvorum.devtools.lab.cache import cache_dir, cached_folder
+from kvorum.devtools.lab.rootfs import cached_root, in_root
 
 DATA, SITE = "/var/lib/postgresql/data", "/srv/www"
 _POSTGRES, _UID = "/usr/lib/postgresql/17", 999

@@ -14,8 +14,8 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.lab.cache import cache_dir, exclusive_lock
-from kvorum.lab.rootfs import RootError, cached_root, write_disk
+from kvorum.devtools.lab.cache import cache_dir, exclusive_lock
+from kvorum.devtools.lab.rootfs import RootError, cached_root, write_disk
 
 PACKAGES = (
     "ca-certificates",

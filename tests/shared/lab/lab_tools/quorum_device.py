@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from kvorum.lab.client import Lab
+from kvorum.devtools.lab.client import Lab
 
 _INSTALL = "dpkg -s {0} >/dev/null 2>&1 || {{ apt-get update && apt-get install -y {0}; }} >/dev/null"
 _ROOT_LOGIN = (

@@ -14,10 +14,10 @@ import shutil
 import tempfile
 from pathlib import Path
 
-from kvorum.lab.cache import cache_dir, cached_folder
-from kvorum.lab.guest import initramfs
-from kvorum.lab.guest.packages import Apt
-from kvorum.lab.image import SUITE
+from kvorum.devtools.lab.cache import cache_dir, cached_folder
+from kvorum.devtools.lab.guest import initramfs
+from kvorum.devtools.lab.guest.packages import Apt
+from kvorum.devtools.lab.image import SUITE
 from lab_tools.vm_image import FULL_KERNEL, Log
 
 KERNEL_ARGUMENTS = "console=ttyS0 quiet mitigations=off nokaslr cryptomgr.notests random.trust_cpu=on"

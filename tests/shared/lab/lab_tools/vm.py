@@ -27,8 +27,8 @@ from typing import IO, Any, Self
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import AgentAbsent, GuestError
-from kvorum.lab.cache import cache_dir, exclusive_lock
-from kvorum.vm.machine.agent import DEADLINE_S, AgentChannel
+from kvorum.devtools.lab.cache import cache_dir, exclusive_lock
+from kvorum.guests.vm.machine.agent import DEADLINE_S, AgentChannel
 from lab_tools import vm_image
 from lab_tools.vm_image import VmImage
 
@@ -38,7 +38,7 @@ BOOT_S = 180.0
 """The time limit for a boot, in seconds. Booting usually takes 10 s, but a busy host needs much longer."""
 COMMAND_S = 120.0
 PROCESSOR = "max,la57=off,erms=off,fsrm=off"
-"""Copies memory faster than plain ``max``; ``kvorum.lab.server.setup`` says why."""
+"""Copies memory faster than plain ``max``; ``kvorum.devtools.lab.server.setup`` says why."""
 _STORE = Path(__file__).parents[2] / "memory_store.py"
 _POLL_S = 0.05
 _KERNEL_ARGUMENTS = (

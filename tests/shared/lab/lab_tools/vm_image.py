@@ -18,10 +18,10 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
-from kvorum.lab.cache import cache_dir, cached_folder
-from kvorum.lab.guest import initramfs
-from kvorum.lab.guest.packages import Apt, run
-from kvorum.lab.rootfs import write_disk
+from kvorum.devtools.lab.cache import cache_dir, cached_folder
+from kvorum.devtools.lab.guest import initramfs
+from kvorum.devtools.lab.guest.packages import Apt, run
+from kvorum.devtools.lab.rootfs import write_disk
 from lab_tools import vm_zfs
 
 KERNEL = "linux-image-cloud-amd64"

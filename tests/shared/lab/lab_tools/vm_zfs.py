@@ -12,8 +12,8 @@ import stat
 import tempfile
 from pathlib import Path
 
-from kvorum.lab.cache import cache_dir, fill
-from kvorum.lab.guest.packages import Apt, run
+from kvorum.devtools.lab.cache import cache_dir, fill
+from kvorum.devtools.lab.guest.packages import Apt, run
 
 COMPONENTS = "main contrib"
 """The components of the Debian archive that contain ZFS and its dependencies."""

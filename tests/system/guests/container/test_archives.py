@@ -18,9 +18,9 @@ import pytest
 from container_files import everything, make_archive, make_tree, member, needs_root
 from stand_ins import Lines
 
-from kvorum.container import inside
-from kvorum.container.inside import Tree, Volume, archives, jail
 from kvorum.core.guest_errors import GuestError
+from kvorum.guests.container import inside
+from kvorum.guests.container.inside import Tree, Volume, archives, jail
 
 pytestmark = needs_root
 PING = struct.pack("<5I", 0x2000001, 1 << 13, 0, 0, 0)

@@ -17,22 +17,22 @@ from generators.declarations import all_methods
 from guests_world import Lines
 from tenants import Rights, Tenants
 
-from kvorum.access import read_users
-from kvorum.access.rights.privileges import PRIVILEGES
+from kvorum.api.access import read_users
+from kvorum.api.access.rights.privileges import PRIVILEGES
+from kvorum.api.declaration import Context, Identity, Work
+from kvorum.api.declaration.decode import Decoder
 from kvorum.cli.output import guests as output
-from kvorum.container import inside
-from kvorum.container.from_template import FromTemplate
-from kvorum.container.volumes import ContainerVolumes
 from kvorum.core.errors import Conflict, KvorumError, ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
-from kvorum.guests.config.pending import Pending
-from kvorum.guests.configs import parse_config
-from kvorum.guests.container_config import ContainerConfig, environment
-from kvorum.guests.gate import Kind, Operation
-from kvorum.interface import Context, Identity, Work
-from kvorum.interface.decode import Decoder
-from kvorum.operations.container.creation import Creation, Plan
+from kvorum.guests.container import inside
+from kvorum.guests.container.from_template import FromTemplate
+from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.model.config.pending import Pending
+from kvorum.guests.model.configs import parse_config
+from kvorum.guests.model.container_config import ContainerConfig, environment
+from kvorum.guests.model.gate import Kind, Operation
+from kvorum.guests.operations.container.creation import Creation, Plan
 from kvorum.storage.errors import NoSpace, StorageError
 
 CT, SIZE, TEMPLATE = 500, 0.02, "local:vztmpl/debian-13-standard_13.1-2_amd64.tar.zst"

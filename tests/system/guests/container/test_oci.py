@@ -14,11 +14,11 @@ from container_files import Member, everything, make_archive, make_tree, needs_r
 from image_servers import Json, entry, oci_archive, tar_of
 from stand_ins import Lines
 
-from kvorum.container import inside
-from kvorum.container.from_template import FromTemplate
-from kvorum.container.templates import oci
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.container import inside
+from kvorum.guests.container.from_template import FromTemplate
+from kvorum.guests.container.templates import oci
+from kvorum.guests.model.container_config import ContainerConfig
 
 PASSWD = "root:x:0:0::/root:/bin/sh\nwww:x:33:34::/srv:/bin/sh\n"
 NET = "net0: name=eth0,bridge=vmbr0,ip=dhcp\n"

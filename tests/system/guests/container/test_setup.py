@@ -11,12 +11,12 @@ import pytest
 from container_files import everything, make_tree, needs_root
 from stand_ins import Lines
 
-from kvorum.container import inside
-from kvorum.container.inside import Tree, Volume, setup
-from kvorum.container.inside.files import BEGIN, END, Entry, Files
 from kvorum.core.errors import ParameterError
 from kvorum.core.resolver import Resolver
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.container import inside
+from kvorum.guests.container.inside import Tree, Volume, setup
+from kvorum.guests.container.inside.files import BEGIN, END, Entry, Files
+from kvorum.guests.model.container_config import ContainerConfig
 
 WANTS = "/etc/systemd/system/multi-user.target.wants"
 INTERFACES, ETH0 = "/etc/network/interfaces", "/etc/systemd/network/eth0.network"

@@ -17,11 +17,11 @@ from aiohttp.test_utils import TestServer
 from image_servers import Signer, entry, new_signer, oci_archive, product, tar_of
 from storage_world import File, World
 
+from kvorum.api.declaration import Identity, plain
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output import storages as output
-from kvorum.container.templates import catalogue, index, oci, registry
 from kvorum.core.errors import KvorumError, ParameterError, PermissionDenied
-from kvorum.interface import Identity, plain
+from kvorum.guests.container.templates import catalogue, index, oci, registry
 from kvorum.storage import Storages
 
 APLINFO = "/nodes/n1/aplinfo"

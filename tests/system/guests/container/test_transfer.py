@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 from container_files import everything, make_tree, needs_root
 
-from kvorum.container.inside.transfer import Access, pull, push
 from kvorum.core.guest_errors import GuestError
+from kvorum.guests.container.inside.transfer import Access, pull, push
 
 BUSYBOX = Path("/bin/busybox")
 pytestmark = [needs_root, pytest.mark.skipif(not BUSYBOX.exists(), reason="needs busybox-static")]

@@ -32,8 +32,13 @@ from plain_containers import held_elsewhere
 from tenants import Rights
 from three_nodes import until
 
-from kvorum.container.lxc import staging
-from kvorum.container.volumes import (
+from kvorum.api.declaration import Context, Identity, Work
+from kvorum.api.declaration.decode import Decoder
+from kvorum.core.errors import KvorumError, ParameterError
+from kvorum.core.guest_errors import GuestError, QmpRefused
+from kvorum.core.ids import VolumeId
+from kvorum.guests.container.lxc import staging
+from kvorum.guests.container.volumes import (
     ContainerVolumes,
     attachment,
     devices,
@@ -42,19 +47,14 @@ from kvorum.container.volumes import (
     model,
     service,
 )
-from kvorum.container.volumes.attachment import Attachment
-from kvorum.container.volumes.problems import VolumeProblems
-from kvorum.container.volumes.server import PROCESS_NAME
-from kvorum.core.errors import KvorumError, ParameterError
-from kvorum.core.guest_errors import GuestError, QmpRefused
-from kvorum.core.ids import VolumeId
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.status.statistics import encode_records
-from kvorum.interface import Context, Identity, Work
-from kvorum.interface.decode import Decoder
-from kvorum.lifecycle import stray_qemus
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.container.upkeep import Upkeep
+from kvorum.guests.container.volumes.attachment import Attachment
+from kvorum.guests.container.volumes.problems import VolumeProblems
+from kvorum.guests.container.volumes.server import PROCESS_NAME
+from kvorum.guests.lifecycle import stray_qemus
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.status.statistics import encode_records
+from kvorum.guests.operations.container.upkeep import Upkeep
 from kvorum.server import build
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation

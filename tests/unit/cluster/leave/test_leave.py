@@ -7,7 +7,8 @@ import pytest
 from driven_clock import elapse
 from memory_store import MemoryStore
 
-from kvorum.access import read_users
+from kvorum.api.access import read_users
+from kvorum.api.declaration import Context
 from kvorum.cluster.host import Host
 from kvorum.cluster.join import join_token
 from kvorum.cluster.join.create_join import Cluster, cluster_on
@@ -22,12 +23,11 @@ from kvorum.cluster.qdevice.device import Device, with_device
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.interface import Context
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.storage import old_keys
 from kvorum.store import Delete, Member, Membership
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 N1 = ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"})
 N3 = ConfiguredNode("n3", 3, 1, {0: "10.0.0.3"})

@@ -1,8 +1,8 @@
 """Tests when a node may leave or be removed, and the error messages if it may not."""
 
 from kvorum.cluster.leave.refusals import Leaver, leave_refusals, removal_refusals
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 
 def cluster(count: int, votes: int = 1) -> Configuration:

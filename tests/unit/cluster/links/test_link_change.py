@@ -16,7 +16,7 @@ from kvorum.cluster.links.change import (
 )
 from kvorum.cluster.links.pending_change import PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress
-from kvorum.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync import Configuration, ConfiguredNode
 
 ONLINE = set(NODES)
 NEW = {"n1": "10.2.0.1", "n2": "10.2.0.2", "n3": "10.2.0.3"}

@@ -17,8 +17,8 @@ from kvorum.cluster.links.pending_change import FILE, PendingLinkChange
 from kvorum.cluster.links.readdress import Readdress, is_temporarily_removed, refusals
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.recovery import Recovery
-from kvorum.corosync import Configuration
 from kvorum.server.cluster_files import CLUSTER_FILES
+from kvorum.store.corosync import Configuration
 
 OLD = configuration()
 NEW_ADDRESS = "10.5.0.3"

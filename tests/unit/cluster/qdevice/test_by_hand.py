@@ -7,9 +7,9 @@ import pytest
 from built import substitute
 from stand_ins import Lines
 
+from kvorum.api.declaration import Context
 from kvorum.cluster.methods.qdevice import Setup, set_up
 from kvorum.cluster.qdevice.changer import Changer
-from kvorum.interface import Context
 
 COMMAND = "/bin/sh -c 'ping -c 1 $GATEWAY'"
 

@@ -11,6 +11,7 @@ from driven_clock import hurry
 from memory_store import MemoryStore
 from qnetd_authority import Authority
 
+from kvorum.api.declaration import Peers
 from kvorum.cluster.qdevice.certificate import AUTHORITY_FILE, BUNDLE_FILE, Request, Signed
 from kvorum.cluster.qdevice.changer import Changer
 from kvorum.cluster.qdevice.device import Device
@@ -21,10 +22,9 @@ from kvorum.cluster.saga import Journal, SequenceFailed, Unfinished
 from kvorum.cluster.service import device_finisher
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.recovery import Recovery
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
-from kvorum.interface import Peers
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 AUTHORITY = Authority()
 REQUEST = Request.make("home")  # shared, because generating a key takes a third of a second

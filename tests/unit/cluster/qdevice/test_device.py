@@ -17,8 +17,8 @@ from kvorum.cluster.qdevice.device import (
 )
 from kvorum.cluster.qdevice.local import cannot_run
 from kvorum.core.errors import Conflict
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 
 def cluster(count: int, votes: int = 1) -> Configuration:

@@ -13,9 +13,9 @@ from kvorum.cluster.qdevice.follower import DeviceFollower
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
 from kvorum.store import Delete
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 
 WITHOUT = new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))
 WITH = with_device(WITHOUT, Device("10.0.0.9", "ffsplit", 1))

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from memory_store import MemoryStore
 
-from kvorum.cluster.qdevice.guests import (
+from kvorum.cluster.status.qdevice_guests import (
     Guest,
     MachineAddresses,
     guest_at,
@@ -76,6 +76,8 @@ async def test_the_store_and_etc_pve_give_the_same_result(tmp_path: Path) -> Non
 
 def test_a_hanging_lookup_blocks_no_caller(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     hang = threading.Event()
-    monkeypatch.setattr("kvorum.cluster.qdevice.guests.resolve_addresses", lambda address: hang.wait(20))
+    monkeypatch.setattr(
+        "kvorum.cluster.status.qdevice_guests.resolve_addresses", lambda address: hang.wait(20)
+    )
     assert node_of_guest_at("10.0.0.9", tmp_path, 0.05) == ""
     hang.set()

@@ -9,8 +9,8 @@ from declared_files import renamed
 
 from kvorum.cluster.rename.names import FormerName, hosts, present_name, read_former, with_former
 from kvorum.cluster.rename.refusals import Facts, rename_refusals
-from kvorum.corosync import ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
+from kvorum.store.corosync import ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 from kvorum.store.rename_marker import listed_name, marker_text
 
 CASES = {

@@ -13,6 +13,8 @@ from failover_records import with_failover
 from memory_store import MemoryStore
 from msgspec.structs import replace
 
+from kvorum.api.declaration import Context, Peers
+from kvorum.api.tasks import TaskRunner
 from kvorum.cluster.fencing import Fencing
 from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import Cluster, cluster_on
@@ -24,20 +26,18 @@ from kvorum.cluster.rename.steps import RENAME, Renaming, recover_rename, rename
 from kvorum.cluster.saga import SequenceFailed
 from kvorum.core.errors import Conflict, OutcomeUnknown
 from kvorum.core.paths import Paths
-from kvorum.corosync import Configuration, ConfiguredNode
-from kvorum.corosync.configuration import new_cluster
+from kvorum.ha.daemons.followers import Followers
 from kvorum.ha.manager.status_file import FILE, render_status
 from kvorum.ha.model import Disarm, ManagerStatus
-from kvorum.ha.requests.followers import Followers
 from kvorum.ha.requests.managed import ManagedGuests
 from kvorum.ha.settings.changes import COMMANDS
-from kvorum.interface import Context, Peers
 from kvorum.replication.records import failover
 from kvorum.replication.records.record import Failover
 from kvorum.server.cluster_files import CLUSTER_FILES
 from kvorum.store import Expect, File, Member, Membership, Operation
+from kvorum.store.corosync import Configuration, ConfiguredNode
+from kvorum.store.corosync.configuration import new_cluster
 from kvorum.store.rename_marker import RENAMING, listed_name
-from kvorum.tasks import TaskRunner
 
 BEFORE = (
     new_cluster("home", ConfiguredNode("n1", 1, 1, {0: "10.0.0.1"}))

@@ -2,7 +2,7 @@
 
 import pytest
 
-from kvorum.cluster.watch.links import (
+from kvorum.cluster.status.links import (
     LinkState,
     LinkStats,
     Sample,

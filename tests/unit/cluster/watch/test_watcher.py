@@ -11,16 +11,16 @@ from pathlib import Path
 import pytest
 from aiohttp import web
 
+from kvorum.api.declaration import Context, NoParameters
 from kvorum.cluster.keys import certificates
 from kvorum.cluster.keys.node_files import CA, CA_KEY
 from kvorum.cluster.methods.link_status import LinksRow, link_status
+from kvorum.cluster.status.links import Key, LinkStats
 from kvorum.cluster.watch import watcher
-from kvorum.cluster.watch.links import Key, LinkStats
 from kvorum.cluster.watch.report import KEY, Report, decode, encode, warnings
 from kvorum.cluster.watch.watcher import Watcher
-from kvorum.corosync import CorosyncGone
-from kvorum.interface import Context, NoParameters
 from kvorum.store import Member, Membership
+from kvorum.store.corosync import CorosyncGone
 
 N1, N2 = Member("n1", 1, "127.0.0.1", True), Member("n2", 2, "127.0.0.1", True)
 

@@ -6,10 +6,17 @@ import pytest
 
 from kvorum.core.errors import ParameterError
 from kvorum.core.guest_errors import GuestConfigError
-from kvorum.guests.config.pending import Pending
-from kvorum.guests.container_config import DEFAULT_ID_MAP, Card, ContainerConfig, Device, Features, Source
-from kvorum.guests.container_config.meanings import meaning
-from kvorum.guests.vm_config import VmConfig
+from kvorum.guests.model.config.pending import Pending
+from kvorum.guests.model.container_config import (
+    DEFAULT_ID_MAP,
+    Card,
+    ContainerConfig,
+    Device,
+    Features,
+    Source,
+)
+from kvorum.guests.model.container_config.meanings import meaning
+from kvorum.guests.model.vm_config import VmConfig
 
 SCHEMA = ContainerConfig.schema
 ROOT = "rootfs: local:100/vm-100-disk-0.raw,size=8G\n"

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from memory_store import MemoryStore
 
-from kvorum.container.console_log import ConsoleLogs, mark_start, read
+from kvorum.guests.container.console_log import ConsoleLogs, mark_start, read
 
 WRITTEN = "\x1b[1;31mgrün\x1b[0m €\r\n\x07a\tb\r\nlogin: ".encode()
 

@@ -5,7 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from kvorum.container.templates.image_record import (
+from kvorum.core.guest_errors import GuestError
+from kvorum.guests.container.templates.image_record import (
     Record,
     applied,
     assumed,
@@ -14,8 +15,7 @@ from kvorum.container.templates.image_record import (
     parse,
     values_of,
 )
-from kvorum.core.guest_errors import GuestError
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.model.container_config import ContainerConfig
 
 FIRST = "entrypoint: /one\nenv: V=1\\0TZ=UTC\\0OLD=1\\0LANG=ä\nlxc.init.cwd: /a\nlxc.init.uid: 5\n"
 SECOND = "entrypoint: /two\nenv: V=2\\0TZ=GMT\\0LANG=ä\\0NEW=1\nlxc.init.uid: 6\n"

@@ -13,11 +13,21 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from kvorum.cli.containers import with_dashes, with_root_folders
-from kvorum.container.lxc import compiler, first_mount, groups, host, limits, log, owners, raw_lines, staging
-from kvorum.container.lxc.files import HEADER, Files
-from kvorum.container.lxc.usage import Meter
 from kvorum.core.guest_errors import GuestConfigError, GuestError
-from kvorum.guests.container_config import DEFAULT_ID_MAP, ContainerConfig, IdMap, IdRange, Mount
+from kvorum.guests.container.lxc import (
+    compiler,
+    first_mount,
+    groups,
+    host,
+    limits,
+    log,
+    owners,
+    raw_lines,
+    staging,
+)
+from kvorum.guests.container.lxc.files import HEADER, Files
+from kvorum.guests.container.lxc.usage import Meter
+from kvorum.guests.model.container_config import DEFAULT_ID_MAP, ContainerConfig, IdMap, IdRange, Mount
 
 NODE = limits.Node(frozenset(limits.FILES), (0, 1, 2, 3), has_apparmor=True)
 BARE_NODE = limits.Node(frozenset(), (0, 1), has_apparmor=False)

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from kvorum.container.lxc.raw_lines import in_last_snapshot
-from kvorum.guests.config.changes import ConfigChange, pending_notices
-from kvorum.guests.container_config import ContainerConfig, Mount
-from kvorum.guests.fit import Node, Run, Way
-from kvorum.operations.container.creation import with_host_managed
-from kvorum.placement.guest import Guest
-from kvorum.placement.rules import judge
+from kvorum.guests.container.lxc.raw_lines import in_last_snapshot
+from kvorum.guests.model.config.changes import ConfigChange, pending_notices
+from kvorum.guests.model.container_config import ContainerConfig, Mount
+from kvorum.guests.model.fit import Node, Run, Way
+from kvorum.guests.operations.container.creation import with_host_managed
+from kvorum.guests.placement.guest import Guest
+from kvorum.guests.placement.rules import judge
 
 ROOT, BIND = "rootfs: local:100/vm-100-disk-0.raw\n", "mp1: /tank,mp=/srv\n"
 DELETED = ContainerConfig.parse(100, f"{ROOT}{BIND}[PENDING]\ndelete: mp1\n")

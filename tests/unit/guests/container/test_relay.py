@@ -9,8 +9,8 @@ import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
-from kvorum.container.volumes import relay_main
 from kvorum.core import programs
+from kvorum.guests.container.volumes import relay_main
 
 WRITE, FLUSH, EIO, ENOSPC = 1, 3, 5, 28
 

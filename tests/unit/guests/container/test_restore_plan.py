@@ -9,11 +9,11 @@ import pytest
 from container_files import make_archive, member
 
 from kvorum.backup.vzdump.containers import config_text
-from kvorum.container.inside import backups
 from kvorum.core.errors import KvorumError
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.operations.container.restore_plan import Restored, plan_of
-from kvorum.operations.restoring import RestoreOptions
+from kvorum.guests.container.inside import backups
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.operations.container.restore_plan import Restored, plan_of
+from kvorum.guests.operations.restoring import RestoreOptions
 
 SAVED = """#Notes%3A dns
 hostname: dns

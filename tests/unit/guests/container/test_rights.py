@@ -12,22 +12,22 @@ from guests_world import Lines
 from permits import ANYTHING
 from tenants import MINE, Rights, Tenants
 
-from kvorum.access.rights.privileges import PRIVILEGES
+from kvorum.api.access.rights.privileges import PRIVILEGES
+from kvorum.api.declaration import Context, Identity
 from kvorum.backup.restore_test.containers import isolated
-from kvorum.container import inside
 from kvorum.core.errors import ParameterError, PermissionDenied
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.interface import Context, Identity
-from kvorum.operations.container import restore
-from kvorum.operations.disk_move.rescan import Rescan
-from kvorum.operations.restoring import RestoreOptions
-from kvorum.operations.rights import Request, check_rights, kept_for_root, restored_filter
-from kvorum.operations.rights.containers import with_root_lines
-from kvorum.operations.snapshots import requests as snapshots
+from kvorum.guests.container import inside
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.operations.container import restore
+from kvorum.guests.operations.disk_move.rescan import Rescan
+from kvorum.guests.operations.restoring import RestoreOptions
+from kvorum.guests.operations.rights import Request, check_rights, kept_for_root, restored_filter
+from kvorum.guests.operations.rights.containers import with_root_lines
+from kvorum.guests.operations.snapshots import requests as snapshots
 from kvorum.replication.copies.clone import cloned
 from kvorum.storage import StorageError
 

@@ -11,19 +11,19 @@ import pytest
 from built import daemon_in
 from memory_store import MemoryStore
 
-from kvorum.container import running
-from kvorum.container.lxc import staging
-from kvorum.container.lxc.files import Files
-from kvorum.container.running import RunningContainer
-from kvorum.container.volumes import ContainerVolumes
-from kvorum.container.volumes.model import Entry, Way
 from kvorum.core.guest_errors import GuestError
-from kvorum.guests.container_config import ContainerConfig
-from kvorum.guests.gate import Kind, Operation, Origin
-from kvorum.guests.status.row import guest_row
-from kvorum.lifecycle import container_runner as runner
-from kvorum.lifecycle.manager import GuestManager
-from kvorum.operations.container.methods import console, files
+from kvorum.guests.container import running
+from kvorum.guests.container.lxc import staging
+from kvorum.guests.container.lxc.files import Files
+from kvorum.guests.container.running import RunningContainer
+from kvorum.guests.container.volumes import ContainerVolumes
+from kvorum.guests.container.volumes.model import Entry, Way
+from kvorum.guests.lifecycle import container_runner as runner
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.guests.model.container_config import ContainerConfig
+from kvorum.guests.model.gate import Kind, Operation, Origin
+from kvorum.guests.model.status.row import guest_row
+from kvorum.guests.operations.container.methods import console, files
 
 TEXT = "rootfs: lvm:vm-200-disk-0,size=1G\n"
 CONFIG = ContainerConfig.parse(200, TEXT, "nodes/n1/lxc/200.conf")

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
-from kvorum.container.lxc import stop_signal
-from kvorum.guests.container_config import ContainerConfig
+from kvorum.guests.container.lxc import stop_signal
+from kvorum.guests.model.container_config import ContainerConfig
 
 BLOCK = "signal.pthread_sigmask(signal.SIG_BLOCK, [15])"
 READ = "sys.stdin.read()"

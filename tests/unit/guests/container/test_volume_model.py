@@ -10,13 +10,13 @@ import pytest
 
 from kvorum.cli.output import Presentation
 from kvorum.cli.output.storages import container_space
-from kvorum.container.start_checks import check_is_disk
-from kvorum.container.volumes import ext4, model
-from kvorum.container.volumes.model import Entry, Purpose, Way
-from kvorum.container.volumes.problems import full_percent
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
-from kvorum.guests.container_config import DEFAULT_ID_MAP, IdMap, IdRange, Mount
+from kvorum.guests.container.start_checks import check_is_disk
+from kvorum.guests.container.volumes import ext4, model
+from kvorum.guests.container.volumes.model import Entry, Purpose, Way
+from kvorum.guests.container.volumes.problems import full_percent
+from kvorum.guests.model.container_config import DEFAULT_ID_MAP, IdMap, IdRange, Mount
 from kvorum.storage.kinds.registry import KINDS
 
 DEVICE, FILE, IMAGE = Path("/dev/pve/vm-1"), Path("/srv/vm-1"), Path("rbd:p/vm-1:id=admin:conf=/run/c")

@@ -6,7 +6,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from kvorum.container.volumes import problems
+from kvorum.guests.container.volumes import problems
 
 
 @pytest.mark.parametrize(("pause", "codes"), [("", ["container-volume-hangs"]), ("paused by HA", [])])

@@ -1,4 +1,4 @@
 """Reads VMware's VMs, from an ESXi host or from a folder.
 
-``sources`` finds the files. The other modules do no I/O. ``kvorum.vm.vmware`` copies the disks.
+``sources`` finds the files. The other modules do no I/O. ``kvorum.guests.vm.vmware`` copies the disks.
 """

@@ -15,10 +15,10 @@ import msgspec
 
 from kvorum.core import clock, durable
 from kvorum.core.ids import VolumeId
+from kvorum.core.keep import backups as keep_backups
+from kvorum.core.keep import rules
+from kvorum.core.keep.permit import Permit, Thing
 from kvorum.core.reconciler import until
-from kvorum.keep import backups as keep_backups
-from kvorum.keep import rules
-from kvorum.keep.permit import Permit, Thing
 from kvorum.storage import own_mounts, prune
 from kvorum.storage.backups_only import BackupStorage
 from kvorum.storage.entry import StorageEntry

@@ -1,0 +1,1 @@
+"""Declares API methods, checks who calls them, and runs their tasks."""

@@ -1,0 +1,1 @@
+"""Describes guests of both types: their configurations, their status, and the gate for all operations."""

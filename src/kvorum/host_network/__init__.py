@@ -1,0 +1,1 @@
+"""Reads and changes the node's network. ``links`` connects guests to it."""

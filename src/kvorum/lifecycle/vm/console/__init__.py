@@ -1,5 +1,0 @@
-"""Connects clients to guests' consoles: VNC and SPICE displays, serial ports, and screenshots."""
-
-from kvorum.lifecycle.vm.console.serial import SerialPorts
-
-__all__ = ["SerialPorts"]

@@ -1,0 +1,1 @@
+"""Watches the cluster, and tells what is wrong."""

@@ -1,0 +1,1 @@
+"""Holds the features that lead through several others."""
