@@ -124,6 +124,8 @@ def test_each_dialog_shows_the_dependents_of_what_it_removes() -> None:
     for file in SOURCES.glob("*/*.tsx"):
         text = file.read_text()
         shown = re.findall(r'affects=\{[^}]*?type: "([a-z-]+)"', text)
+        if "affects={subject}" in text:
+            shown += re.findall(r'const subject: Subject[^;]*?type: "([a-z-]+)"', text)
         asked.update(shown)
         for names, module in re.findall(r'^import \{([^}]*)\} from "\.\./api/(\w+)"', text, re.MULTILINE):
             for name in re.findall(r"(?:^|,)\s*(\w+)", names):

@@ -10,6 +10,7 @@ import pytest
 from driven_clock import elapse
 from memory_store import MemoryStore
 
+from kvorum.core import durable
 from kvorum.core.reconciler import Signal
 from kvorum.guests.checks import automatic, course
 from kvorum.guests.checks.course import Result
@@ -68,6 +69,8 @@ async def app(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> AsyncIterator[
     run = AsyncMock(side_effect=lambda check: Result("" if check in app.passing else "it fails"))
     monkeypatch.setattr(Probe, "run", run)
     monkeypatch.setattr(automatic, "image_of", AsyncMock(side_effect=lambda manager, guest: app.image))
+    # ``elapse`` does not wait for threads, so a write in one would miss the test's minutes.
+    monkeypatch.setattr(durable, "in_thread", AsyncMock(side_effect=lambda write, *values: write(*values)))
     async with app.checks.running():
         yield app
 
