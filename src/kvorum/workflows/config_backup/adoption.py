@@ -61,14 +61,14 @@ STATE = re.compile(
     re.VERBOSE,
 )
 """The files that are true only of the former cluster's machines and disks."""
-_OF_DISKS = "replaced-disks/{}"
+_OF_DISKS = ("replaced-disks/{}", "detached-disks/{}")
 _OF_GUEST = (
     "identities/{}",
     "priv/cloudinit/{}",
     "firewall/{}.fw",
     "waivers/{}",
     "priv/checks/{}",
-    _OF_DISKS,
+    *_OF_DISKS,
 )
 _OF_ANY_GUEST = re.compile("|".join(each.format(r"\d+") for each in _OF_GUEST))
 _PAUSED = {
@@ -275,7 +275,7 @@ def arrive(edit: Edit, with_disks: Collection[int] = (), *, unconverted: bool = 
             edit.write(config.type.config_path(edit.store.node, vmid), config.document.render())
             disk_ids.write(edit, vmid, {})  # no former replica counts for these disks
         for path in (each.format(vmid) for each in _OF_GUEST):
-            is_outdated = edit.exists(path) or path == _OF_DISKS.format(vmid)
+            is_outdated = edit.exists(path) or any(path == each.format(vmid) for each in _OF_DISKS)
             if edit.exists(waiting(path)) and (vmid in adopted or not is_outdated):
                 edit.write(path, edit.text(waiting(path)))
             edit.delete(waiting(path))
