@@ -17,14 +17,12 @@ from kvorum.core.errors import Unreachable
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
 from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.guests.model.gate import Participant
+from kvorum.guests.model.gate import Participant, Participants, Turn
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.vm.machine.accelerator import Accelerator
 from kvorum.guests.vm.machine.commandline import NodeFacts
 from kvorum.server import pvedaemon
-from kvorum.server.activation import Components
 from kvorum.server.build import Daemon, build
-from kvorum.server.components import COMPONENTS
 from kvorum.server.machine import Machine
 from kvorum.store import Store
 
@@ -43,13 +41,10 @@ class Nobody(Peers):
 
 
 def daemon_in(
-    root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None, *, lazy: bool = False,
-    resources: type[PlainHostResources] = PlainHostResources,
+    root: Path, store: Store, facts: NodeFacts = FACTS, peers: Peers | None = None,
+    *, resources: type[PlainHostResources] = PlainHostResources,
 ) -> Daemon:  # fmt: skip
-    """Returns a daemon that keeps all its files below ``root``, and runs QEMU as the test's user.
-
-    Unless it is ``lazy``, all components are active, because a daemon that does not run follows no trigger.
-    """
+    """Returns a daemon that keeps all its files below ``root``, and runs QEMU as the test's user."""
 
     async def find_accelerator(load_module: bool) -> Accelerator:
         now = daemon.services.get(GuestManager).starter.facts  # a test may have replaced the facts
@@ -67,8 +62,6 @@ def daemon_in(
         root=root / "host",
     )
     daemon = build(store, Paths.under(root), machine, lambda authentication: peers or Nobody())
-    for name in () if lazy else COMPONENTS:
-        daemon.services.get(Components).activate(name)
     return daemon
 
 
@@ -90,13 +83,12 @@ def only_tasks_in_pvedaemon(patch: pytest.MonkeyPatch) -> None:
 
 def substitute(services: Services, kind: type[S], fake: S) -> S:
     """Make the API methods use ``fake`` as the service ``kind``. The other services keep the real one."""
-    services.get(kind)
     services._by_type[kind] = fake
     return fake
 
 
 def add_participant(services: Services, participant: Participant) -> None:
     """Give ``participant`` the first say in the operations on guests."""
-    gate = services.get(GuestManager).gate
-    others = gate._participants
-    gate._participants = lambda: [participant, *others()]
+    participants = services.get(Participants)
+    participants._ranks.insert(0, Turn.NODE)
+    participants._items.insert(0, participant)

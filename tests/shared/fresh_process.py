@@ -16,7 +16,7 @@ async def run(root, files):
     store = MemoryStore("n1")
     for path, text in files.items():
         await store.write(path, text)
-    daemon = daemon_in(Path(root), store, lazy=True)
+    daemon = daemon_in(Path(root), store)
     del daemon.parts["cluster"]  # it would look at this machine's Corosync
     async with daemon.running():
         await daemon.services.get(Runner).fresh_report()

@@ -282,7 +282,7 @@ class Node(Peers):
             subprocess.run(["umount", "--lazy", path], check=False, capture_output=True)
 
     async def _start_daemon(self) -> None:
-        daemon = daemon_in(self.root, self.store, self._cluster.facts, self, lazy=True)
+        daemon = daemon_in(self.root, self.store, self._cluster.facts, self)
         parts = {name: part for name, part in daemon.parts.items() if name != "cluster"}
         self.daemon = replace(daemon, parts=parts)
         await self._pvedaemon.enter_async_context(self.daemon.running())

@@ -1,4 +1,4 @@
-"""Runs the cluster's background work, such as applying corosync.conf and finishing interrupted changes."""
+"""Sets up the cluster's services, applies corosync.conf, and finishes interrupted changes."""
 
 from __future__ import annotations
 
@@ -7,37 +7,78 @@ import logging
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from dataclasses import asdict
-from typing import TYPE_CHECKING
+from functools import partial
 
+from kvorum.api.access import Authentication
+from kvorum.api.wiring import Base
 from kvorum.cluster.borrowed_votes import BorrowedVotes
+from kvorum.cluster.config.followed import wait_until_applied
+from kvorum.cluster.config.local_corosync import running_version
 from kvorum.cluster.config.sync import CorosyncConfiguration
-from kvorum.cluster.join.create_join import Cluster, recover
+from kvorum.cluster.join.create_join import Cluster, cluster_on, recover
 from kvorum.cluster.join.withdrawal import Withdrawal
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.returned import watch_for_removal
 from kvorum.cluster.leave.steps import recover_leave
+from kvorum.cluster.links.changer import Relinker
+from kvorum.cluster.qdevice.changer import Changer
+from kvorum.cluster.qdevice.corosync import CorosyncVote
 from kvorum.cluster.qdevice.follower import DeviceFollower
+from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.qdevice.vote import VoteWatch
+from kvorum.cluster.rename.local import LocalName
 from kvorum.cluster.rename.restart_daemon import restart_daemon
 from kvorum.cluster.rename.steps import Renaming, recover_rename
 from kvorum.cluster.saga import Journal, SequenceFailed
+from kvorum.cluster.votes import set_aside_files
 from kvorum.cluster.votes.forced_quorum import forget_returned_nodes
 from kvorum.cluster.watch.watcher import Watcher
-from kvorum.core import clock
+from kvorum.core import clock, reconciler
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.errors import KvorumError
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import Reconciler
-from kvorum.core.recovery import Finisher, Pending
+from kvorum.core.recovery import DaemonLog, Finisher, Pending
+from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.storage.claims import Claimants, Holder
 from kvorum.store import Store
-
-if TYPE_CHECKING:
-    from kvorum.cluster.qdevice.changer import Changer
+from kvorum.store.cluster_files import ClusterFiles
 
 RENEW_EVERY_S = 43_200.0
 RETRY_S = 10.0
 """Seconds until the next attempt to finish an interrupted change."""
 _logger = logging.getLogger(__name__)
+
+
+def set_up(base: Base) -> None:
+    """Create the services that change this node's membership, its links and its votes."""
+    store, paths, peers = base.store, base.paths, base.peers
+    base.get(Claimants).add(Holder.FORMER, set_aside_files.SetAsideClaims(store, paths.database))
+    find = partial(set_aside_files.find_problems, store, paths.database)
+    base.checks.add("set-aside", find, on=[store.watch_membership])
+    second_runs = set_aside_files.second_runs(base.get(GuestManager), base.tasks, paths.database)
+    base.run("second runs", reconciler.running(second_runs))
+
+    device = base.add(LocalDevice, LocalDevice(paths))
+    cluster = cluster_on(store, paths, base.get(ClusterFiles), base.get(Authentication).keep_root_logout)
+    base.add(Cluster, cluster)
+    follower = CorosyncConfiguration.of(cluster, peers, lambda reason: base.warn(f"corosync.conf: {reason}"))
+    work = running(
+        cluster,
+        base.add(CorosyncConfiguration, follower),
+        base.add(DeviceFollower, DeviceFollower(store, device, running_version)),
+        Watcher(store, base.warn),
+        base.add(BorrowedVotes, BorrowedVotes(store.node, paths, device)),
+    )
+    base.run("cluster", work)
+
+    applied = partial(wait_until_applied, store)
+    changer = Changer(store, peers, Journal(paths.state / "qdevice-change.json"), CorosyncVote(applied))
+    relinker = base.add(Relinker, Relinker(store, peers, applied))
+    renaming = base.add(Renaming, Renaming(cluster, LocalName(paths, cluster.host), peers))
+    base.recovery.add(
+        device_finisher(base.add(Changer, changer)), relinker.finisher(DaemonLog().warn), finisher(renaming)
+    )
 
 
 @asynccontextmanager

@@ -156,6 +156,17 @@ async def until(
             task.cancel()
 
 
+def once(condition: Callable[[], object], source: Source, *, on: Iterable[Source]) -> Source:
+    """Returns a source that opens ``source`` only once a condition has held, such as a feature's use."""
+
+    async def events() -> AsyncIterator[object]:
+        await until(condition, on=on)
+        async for event in source():
+            yield event
+
+    return events
+
+
 class _Failures:
     """Logs a run of equal errors once, and computes the pauses between the attempts."""
 

@@ -27,6 +27,7 @@ from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit, start_task
 from kvorum.core.connection_errors import describe_unexpected
 from kvorum.core.errors import KvorumError
+from kvorum.core.ranked import Ranked
 from kvorum.core.reconciler import Reconciler, Signal, Source
 
 log = logging.getLogger(__name__)
@@ -103,6 +104,18 @@ class Urgency(IntEnum):
     BACKGROUND = 3
 
 
+class Stage(IntEnum):
+    """The order in which ``catch_up`` and ``finish_now`` call the finishers."""
+
+    RELEASE = 1
+    """QEMU and the mounts must let go of the volumes that the others remove."""
+    RENAMES = 2
+    """The others' records may have a volume's old name."""
+    OPERATIONS = 3
+    RESTARTS = 4
+    """A guest can start only after the others have removed its lock."""
+
+
 @dataclass(frozen=True, slots=True)
 class Pending:
     """An interrupted operation that has not been finished or undone yet."""
@@ -139,20 +152,21 @@ class Finisher:
 class Recovery:
     """Runs all finishers of a node."""
 
-    def __init__(self, store: Memberships, finishers: Sequence[Finisher]) -> None:
-        """``catch_up`` and ``finish_now`` call the finishers in the given order."""
+    def __init__(self, store: Memberships, finishers: Sequence[Finisher] = ()) -> None:
         self._store = store
-        self.finishers = tuple(finishers)
-        self._runners = [_Runner(finisher) for finisher in finishers]
+        self._runners = Ranked[Stage, _Runner]()
         self._attempts: set[asyncio.Task[None]] = set()
-        self._added = Signal()
         self._retries = Signal()
+        self.add(*finishers)
 
-    def add(self, *finishers: Finisher) -> None:
-        """Append finishers, also while the others run."""
-        self.finishers += finishers
-        self._runners += map(_Runner, finishers)
-        self._added.notify()
+    @property
+    def finishers(self) -> tuple[Finisher, ...]:
+        """The finishers, in the order in which they are called."""
+        return tuple(runner.finisher for runner in self._runners)
+
+    def add(self, *finishers: Finisher, stage: Stage = Stage.OPERATIONS) -> None:
+        """Add finishers, before ``running`` begins."""
+        self._runners.add(stage, *map(_Runner, finishers))
 
     def retry_now(self) -> None:
         """Call the finishers that wait for a retry, because their obstacle may have gone."""
@@ -171,13 +185,10 @@ class Recovery:
 
     async def run(self) -> None:
         """Call each finisher now, and whenever it has work to do. Runs until cancelled."""
-        started = 0
         async with asyncio.TaskGroup() as group:
-            async for _ in self._added.watch():
-                for runner in self._runners[started:]:
-                    reconciler = runner.reconciler(self._store, self._retries.watch)
-                    group.create_task(reconciler.run(), name=runner.finisher.kind)
-                started = len(self._runners)
+            for runner in self._runners:
+                reconciler = runner.reconciler(self._store, self._retries.watch)
+                group.create_task(reconciler.run(), name=runner.finisher.kind)
 
     async def catch_up(self, urgency: Urgency, *, quorate: bool = True) -> None:
         """Call each finisher that is at least this urgent. Unless ``quorate``, skip those that need quorum.

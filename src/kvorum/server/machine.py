@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from kvorum.api.access import Realm
+from kvorum.api.wiring import Host
 from kvorum.core.errors import KvorumError
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
@@ -19,32 +20,19 @@ from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources,
 from kvorum.guests.vm.machine.accelerator import Accelerator, KvmTest
 from kvorum.guests.vm.machine.capabilities import BINARY, find_facts
 from kvorum.guests.vm.machine.commandline import NodeFacts
-from kvorum.monitoring.alerts.service import full_name
 from kvorum.notifications.senders import SENDMAIL
+from kvorum.notifications.service import full_name
 
 log = logging.getLogger(__name__)
 
 
-@dataclass(frozen=True, slots=True)
-class Machine:
-    """The host on which a daemon runs."""
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Machine(Host):
+    """The host, and what its guests run on."""
 
-    installed: bool
-    """Whether the daemon owns the host's name, clock and ports. ``kvorum serve`` does not."""
-    full_name: str
-    """The node's name with its domain."""
-    realms: Sequence[Realm]
-    """The realms that check the passwords of the host's own users."""
-    sendmail: Path
-    files: HostFiles
     resources: HostResources
     facts: NodeFacts
     find_accelerator: Callable[[bool], Awaitable[Accelerator]]
-    root: Path
-    """The folder with the host's ``sys``, ``dev``, ``proc`` and ``usr``."""
-    systemd: Systemd | None = None
-    """``None`` unless the daemon runs as root on an installed node."""
-    has_root: bool = True
 
 
 @asynccontextmanager
@@ -62,16 +50,16 @@ async def this_machine(node: str, paths: Paths, realms: Sequence[Realm]) -> Asyn
         name = await asyncio.to_thread(full_name, node)
         facts = await _facts(kvm_test)
         yield Machine(
-            installed,
-            name,
-            realms,
-            SENDMAIL,
-            HostFiles(),
-            resources,
-            facts,
-            kvm_test.find,
-            Path("/"),
-            systemd,
+            installed=installed,
+            full_name=name,
+            realms=realms,
+            sendmail=SENDMAIL,
+            files=HostFiles(),
+            resources=resources,
+            facts=facts,
+            find_accelerator=kvm_test.find,
+            root=Path("/"),
+            systemd=systemd,
             has_root=os.geteuid() == 0,
         )
 

@@ -1,74 +1,47 @@
-"""Builds the component ``sleep``, whose triggers are in ``components.py``."""
+"""Tells a node that wants to sleep what its features still have to do."""
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
 from collections.abc import Mapping
-from functools import partial
 
-from kvorum.api.declaration import ROOT
+from kvorum.api.wiring import Base
+from kvorum.backup.places.debts import Twins
+from kvorum.backup.restore.remote import Exports
 from kvorum.core import programs
 from kvorum.core.problems import Severity
-from kvorum.core.reconciler import running
 from kvorum.core.small_files import value_in
-from kvorum.guests.lifecycle.manager import GuestManager
-from kvorum.ha.closing import Closing
 from kvorum.monitoring.problems import notices, report
 from kvorum.monitoring.verdict import backup_lists
-from kvorum.node.services import ServiceControl
-from kvorum.node.sleep.alarms import Alarms
-from kvorum.node.sleep.own_absence import Host, OwnAbsence
-from kvorum.node.sleep.waker import Waker
 from kvorum.node.updates.apt import Apt
 from kvorum.notifications.conditions import Conditions
-from kvorum.server.activation import Base, Components, Part
+from kvorum.replication.jobs.runner import Runner
+from kvorum.workflows.rolling_update import stored
 
 _ZPOOL_S = 15.0
 
 
-def build(base: Base) -> Part:
-    """Create the services for this node's planned absences, and for the waking of other nodes."""
-    add, get = base.services.add, base.services.get
-    alarms = Alarms(base.machine.root, installed=base.machine.installed)
-    host = Host(alarms, get(ServiceControl), get(Closing), base.paths.run / "leaving")
-    note = partial(base.cluster_log.note, ROOT)
-    own = add(OwnAbsence, OwnAbsence(get(GuestManager), base.tasks, base.peers, host, _Features(base), note))
-    return running(own.reconciler, add(Waker, Waker(base.store, get(Closing))).reconciler)
-
-
-class _Features:
-    """Implements ``own_absence.Features`` without activating a component."""
+class SleepFeatures:
+    """Implements ``own_absence.Features``."""
 
     def __init__(self, base: Base) -> None:
-        self._base, self._store, self._components = base, base.store, base.services.get(Components)
+        self._base, self._store = base, base.store
 
     def owed_to(self, node: str) -> str:
-        get = self._base.services.get
-        if self._components.is_needed("ha") or "replication" in self._components.active:
-            from kvorum.replication.jobs.runner import Runner
-
-            if jobs := get(Runner).owed_to(node):
-                return f"replication job {jobs[0]} has not caught up"
-        if "twins" in self._components.active:
-            from kvorum.backup.places.debts import Twins
-
-            if get(Twins).owes(node):
-                return f"it lacks backups from {self._store.node}"
+        if jobs := self._base.get(Runner).owed_to(node):
+            return f"replication job {jobs[0]} has not caught up"
+        if self._base.get(Twins).owes(node):
+            return f"it lacks backups from {self._store.node}"
         return ""
 
     async def replicate(self, job: str) -> None:
-        from kvorum.replication.jobs.runner import Runner
-
-        await self._base.services.get(Runner).run(job, lambda line: None, announced=True)
+        await self._base.get(Runner).run(job, lambda line: None, announced=True)
 
     async def work_without_task(self) -> str:
-        if "restores" in self._components.active:
-            from kvorum.backup.restore.remote import Exports
-
-            if self._base.services.get(Exports).is_in_use:
-                return "another node reads one of its backups"
-        is_installing = await asyncio.to_thread(Apt(self._base.machine.root).is_installing)
+        if self._base.get(Exports).is_in_use:
+            return "another node reads one of its backups"
+        is_installing = await asyncio.to_thread(Apt(self._base.host.root).is_installing)
         return "apt or dpkg installs packages" if is_installing else ""
 
     def backups(self) -> Mapping[str, Mapping[int, int]]:
@@ -88,7 +61,7 @@ class _Features:
         problems = report.decode(node, self._store.published(report.KEY).get(node, b""))
         if problems is None:
             return True
-        reported = self._base.services.get(Conditions).reported(notices.EVENT)
+        reported = self._base.get(Conditions).reported(notices.EVENT)
         # HA's forecast about the other nodes only follows from this node's sleep.
         own = (
             each
@@ -98,14 +71,10 @@ class _Features:
         return any(notices.is_news(each, reported) for each in own)
 
     def is_updating(self) -> bool:
-        if not self._components.is_needed("rolling"):
-            return False
-        from kvorum.workflows.rolling_update import stored
-
         return (record := stored.read_usable(self._store)) is not None and not record.is_over
 
     async def is_scrubbing(self) -> bool:
-        root = self._base.machine.root
+        root = self._base.host.root
         actions = await asyncio.to_thread(lambda: [*map(value_in, root.glob("sys/block/*/md/sync_action"))])
         if any(action not in ("idle", "frozen") for action in actions):
             return True

@@ -10,8 +10,6 @@ from kvorum.storage.kinds.rbd import health
 from kvorum.storage.kinds.rbd.connection import OnCeph
 from kvorum.storage.storages import Storages
 
-EVERY_S = 120.0
-
 
 def on_ceph(storages: Storages, node: str) -> list[OnCeph]:
     """Returns a node's usable storages in Ceph."""

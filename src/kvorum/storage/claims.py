@@ -12,7 +12,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from enum import Enum
+from enum import Enum, IntEnum, auto
 from pathlib import Path
 from typing import ClassVar, Generic, TypeVar
 
@@ -21,6 +21,7 @@ import msgspec
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
 from kvorum.core.intents import read_all
+from kvorum.core.ranked import Ranked
 from kvorum.storage.errors import StorageError
 
 T = TypeVar("T")
@@ -162,6 +163,25 @@ def claims_of_damaged(path: Path, type: str) -> Iterator[Claim]:
                 reason=f"the damaged record '{path}' names it",
                 remedy="repair or remove that file first",
             )
+
+
+class Holder(IntEnum):
+    """What holds a claimant's disks. A disk passes from a higher rank to a lower one.
+
+    ``Volumes`` asks the highest rank first, and so can't miss a disk that is being handed over.
+    """
+
+    CONFIGURATION = auto()
+    COPY = auto()
+    """The record of a replica or of a kept state. Its promotion hands the disks to the configuration."""
+    OPERATION = auto()
+    """The record of an operation that is under way. It hands its disks to a copy or to the configuration."""
+    FORMER = auto()
+    """A file of an earlier release, of another cluster or of Proxmox VE. Its migration hands the disks on."""
+
+
+class Claimants(Ranked[Holder, Claimant]):
+    """The claimants of a daemon: ``base.get(Claimants).add(Holder.OPERATION, claimant)``."""
 
 
 def frozen(claimants: Iterable[Claimant], volume: VolumeId) -> str:

@@ -18,12 +18,12 @@ from stream_server import tcp_server
 from three_nodes import until
 
 from kvorum.core.errors import KvorumError
-from kvorum.monitoring.alerts.service import full_name
 from kvorum.notifications import Event
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier, configuration
 from kvorum.notifications.problems import undelivered
 from kvorum.notifications.senders import DEADLINE_S, Senders
+from kvorum.notifications.service import full_name
 from kvorum.notifications.states import KEY, TargetStates, published
 from kvorum.notifications.waiting import MAX_USERS_MAILS, Waiting
 from kvorum.notifications.wording import notification

@@ -18,7 +18,7 @@ from kvorum.api.declaration import Services
 from kvorum.core import clock
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.model.gate import Kind, Operation, Origin
-from kvorum.replication import service
+from kvorum.replication import background
 from kvorum.replication.jobs.following import Follower
 from kvorum.replication.records import announcement
 from kvorum.replication.records.replica import Point, Replica
@@ -33,8 +33,8 @@ async def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator
     monkeypatch.setattr(asyncio, "to_thread", without_thread)
     store = MemoryStore("n1")
     services = services_in(tmp_path, store)
-    _, *needed, _ = get_type_hints(service.running).values()
-    async with service.running(store, *map(services.get, needed)):
+    _, *needed, _ = get_type_hints(background.running).values()
+    async with background.running(store, *map(services.get, needed)):
         await elapse(120)
         yield services
 

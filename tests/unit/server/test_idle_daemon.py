@@ -9,9 +9,8 @@ from built import daemon_in
 from memory_store import MemoryStore
 
 
-@pytest.mark.parametrize("lazy", [True, False], ids=["empty", "with all components loaded"])
 async def test_an_idle_daemon_fires_under_thirty_timers_a_minute(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, lazy: bool
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     loop, fired, store = asyncio.get_running_loop(), Counter(), MemoryStore("n1")
     call_at = loop.call_at
@@ -31,7 +30,7 @@ async def test_an_idle_daemon_fires_under_thirty_timers_a_minute(
 
     monkeypatch.setattr(loop, "call_at", counted)
     await store.write("storage.cfg", f"dir: local\n\tpath {tmp_path}/vz\n")
-    daemon = daemon_in(tmp_path, store, lazy=lazy)
+    daemon = daemon_in(tmp_path, store)
     del daemon.parts["cluster"]  # it would look at this machine's Corosync
     async with daemon.running():
         await minute()

@@ -117,7 +117,7 @@ async def restarted(root: Path, left: Left) -> tuple[Daemon, MemoryStore]:
     for path, content in left.files.items():
         (root / path).parent.mkdir(parents=True, exist_ok=True)
         (root / path).write_text(json.dumps(content))
-    return daemon_in(root, store, lazy=True), store
+    return daemon_in(root, store), store
 
 
 def is_locked(store: MemoryStore) -> bool:

@@ -85,6 +85,14 @@ class FirstContact(Participant):
             await self.wait(log)
 
 
+class BootConditions(list[Callable[[int], bool]]):
+    """The features' conditions for a guest with ``onboot``. Each returns false to keep the guest off."""
+
+    def allow(self, vmid: int) -> bool:
+        """Returns whether the guest may start with this boot."""
+        return all(condition(vmid) for condition in self)
+
+
 class HostGuests:
     """Starts and shuts down this node's guests together with their host."""
 

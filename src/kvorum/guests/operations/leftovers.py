@@ -92,6 +92,10 @@ class Keeper(ABC):
         return
 
 
+class Keepers(list[Keeper]):
+    """The keepers of a daemon: ``base.get(Keepers).append(keeper)``."""
+
+
 class Leftovers:
     """Finds and removes the leftovers of this node."""
 

@@ -75,11 +75,8 @@ def _has_firewall(nic: Nic) -> bool:
     return property_string.boolean(nic.options.get("firewall", "1"))
 
 
-class CardFilter(Protocol):
-    """Filters the cards of this node's guests."""
-
-    changed: Signal
-    """Tells that ``filtering`` may have changed."""
+class CardRules(Protocol):
+    """A feature that must have its rules in force for the cards of this node's guests."""
 
     def filtering(self) -> Filtering:
         """Returns the facts by which ``admit`` refuses a card."""
@@ -92,6 +89,41 @@ class CardFilter(Protocol):
 
     async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
         """Copy a migrating guest's open connections to the target. A failure is only a warning."""
+
+
+class CardFilter(CardRules, Protocol):
+    """Filters the cards of this node's guests."""
+
+    changed: Signal
+    """Tells that ``filtering`` may have changed."""
+
+
+class CardFilters:
+    """Implements ``CardFilter`` with the rules of all features, in the order in which they were added."""
+
+    def __init__(self) -> None:
+        self.changed = Signal()
+        self._all: list[CardRules] = []
+
+    def add(self, rules: CardRules) -> None:
+        self._all.append(rules)
+
+    def filtering(self) -> Filtering:
+        found = [rules.filtering() for rules in self._all]
+        return Filtering(
+            guests=frozenset[int]().union(*(each.guests for each in found)),
+            tracks_bridges=all(each.tracks_bridges for each in found),
+            unusable={name: text for each in found for name, text in each.unusable.items()},
+            refusals={name: reason for each in found for name, reason in each.refusals.items()},
+        )
+
+    async def admit(self, port: Port) -> None:
+        for rules in self._all:
+            await rules.admit(port)
+
+    async def hand_over(self, vmid: int, target: str, warn: Callable[[str], None]) -> None:
+        for rules in self._all:
+            await rules.hand_over(vmid, target, warn)
 
 
 @asynccontextmanager

@@ -1,51 +1,32 @@
-"""Runs the background tasks that watch the cluster for problems and deliver notifications."""
+"""Sets up the notifications about lost nodes, lost quorum, full storages and crashed guests."""
 
 from __future__ import annotations
 
-import asyncio
 import time
-from collections.abc import AsyncIterator, Callable, Collection
-from contextlib import asynccontextmanager
-from pathlib import Path
+from collections.abc import Callable, Collection
 
+from kvorum.api.wiring import Base
 from kvorum.core import clock, reconciler
-from kvorum.core.background import cancelled_on_exit
 from kvorum.core.reconciler import Reconciler
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.monitoring.alerts import cluster_state, crashes
-from kvorum.notifications import outages
 from kvorum.notifications.conditions import INTERVAL_S, NODE_BACK, Conditions
 from kvorum.notifications.delivery import Deliveries
 from kvorum.notifications.notifier import Notifier
-from kvorum.notifications.root_mail.spool import RootMail
 from kvorum.storage.statistics import read_records
 from kvorum.store import Store, absences
 
-HOSTS = Path("/etc/hosts")
 LATE_NODE_S = 75.0
 """How long the all-clear after a loss of quorum may wait for a node whose return makes it needless."""
 
 
-@asynccontextmanager
-async def running(
-    manager: GuestManager,
-    notifier: Notifier,
-    deliveries: Deliveries,
-    conditions: Conditions,
-    root_mail: RootMail,
-) -> AsyncIterator[None]:
-    """Watch the cluster and deliver notifications while the context is open."""
-    store, lost = manager.store, cluster_state.LostNodes()
+def set_up(base: Base) -> None:
+    """Watch the cluster and this node's guests."""
+    store, conditions, notifier = base.store, base.get(Conditions), base.get(Notifier)
+    lost = cluster_state.LostNodes()
     _register(conditions, store, lost)
-    tasks = asyncio.create_task(deliveries.run()), asyncio.create_task(conditions.run())
-    watches = (
-        root_mail.reconciler,
-        outages.publisher(store),
-        crashes.reporter(manager, notifier.notify),
-        _members(store, lost, notifier, deliveries, conditions.tells_outage),
-    )
-    async with cancelled_on_exit(*tasks), reconciler.running(*watches):
-        yield
+    members = _members(store, lost, notifier, base.get(Deliveries), conditions.tells_outage)
+    base.run("alerts", reconciler.running(crashes.reporter(base.get(GuestManager), notifier.notify), members))
 
 
 def _members(
@@ -107,13 +88,3 @@ def _register(conditions: Conditions, store: Store, lost: cluster_state.LostNode
         lambda keys: cluster_state.storage_full(keys, read_records(store)),
         node_of=cluster_state.node_of_storage,
     )
-
-
-def full_name(node: str, hosts: Path = HOSTS) -> str:
-    """Returns a node's name with its domain from /etc/hosts. Never asks a name server."""
-    try:
-        text = hosts.read_text("utf-8", "replace")
-    except OSError:
-        return node
-    words = (word for line in text.splitlines() for word in line.partition("#")[0].split()[1:])
-    return next((word for word in words if word.startswith(f"{node}.")), node)

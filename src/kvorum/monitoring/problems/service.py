@@ -9,11 +9,13 @@ from contextlib import asynccontextmanager
 from functools import partial
 from pathlib import Path
 
+from kvorum.api.wiring import Base, Phase
 from kvorum.cluster.keys import page_certificate
 from kvorum.cluster.keys.page_certificate import FORMER
 from kvorum.cluster.qdevice import vote
 from kvorum.cluster.qdevice.local import LocalDevice
 from kvorum.cluster.size import size_problems
+from kvorum.core import reconciler
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.host_files import HostFiles
 from kvorum.core.paths import Paths
@@ -21,7 +23,7 @@ from kvorum.core.problems import Checks
 from kvorum.core.reconciler import TICK_S, Reconciler, Source
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.host_network import kernel
-from kvorum.monitoring.problems import acknowledgements, report
+from kvorum.monitoring.problems import acknowledgements, notices, openings, report
 from kvorum.monitoring.problems.causes import by_cause
 from kvorum.monitoring.problems.checks import (
     clock,
@@ -36,14 +38,37 @@ from kvorum.monitoring.problems.checks import (
 )
 from kvorum.monitoring.problems.checks.port_listener import KEY as TEST_PORTS
 from kvorum.monitoring.problems.checks.port_listener import PortListener
-from kvorum.monitoring.problems.findings import listed, surroundings
+from kvorum.monitoring.problems.findings import listed, open_errors, surroundings
 from kvorum.monitoring.problems.runner import Runner
+from kvorum.notifications.conditions import Conditions
+from kvorum.notifications.heartbeat import Heartbeat
+from kvorum.notifications.senders import Senders
 from kvorum.storage import Storages
 from kvorum.store import Edit, Store, edit_files
 
 EXPIRY_S = 5.0
 """The shortest pause between two looks for acknowledgements that have ended."""
 _SILENT = frozenset({"node-offline", "node-away", "node-silent", "node-returning"})
+
+
+def set_up(base: Base) -> None:
+    """Run the checks of all features, and tell of their problems."""
+    store, checks, installed = base.store, base.checks, base.host.installed
+    runner = base.add(Runner, Runner(checks, store))
+    base.run("problems", running(store, checks, runner, installed=installed), Phase.CHECKS)
+    notices.register(base.get(Conditions), store)
+
+
+def set_up_own_checks(base: Base) -> None:
+    """Add the checks that belong to no feature, and the heartbeat that says that all is well."""
+    store, checks = base.store, base.checks
+    manager = base.get(GuestManager)
+    add_checks(checks, manager.storages, manager, base.get(LocalDevice), installed=base.host.installed)
+    base.run("openings", reconciler.running(openings.follower(store, checks)))
+
+    calls = Heartbeat(store, base.get(Senders), partial(open_errors, store))
+    checks.add("heartbeat", calls.problems, on=[store.on_files("priv/heartbeat")])
+    base.run("heartbeat", reconciler.running(calls.reconciler))
 
 
 def add_image_check(checks: Checks, node: str, root: Path = Path("/")) -> None:

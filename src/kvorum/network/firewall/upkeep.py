@@ -36,12 +36,10 @@ FIREWALL_UNCONFIRMED = ProblemType(
 class Upkeep:
     """Follows cluster.fw, the consent and the trial. ``on_change`` is called when ``problems`` may differ."""
 
-    def __init__(
-        self, store: Store, warn: Callable[[str], None], on_change: Callable[[], None], *, saw_it_off: bool
-    ) -> None:
+    def __init__(self, store: Store, warn: Callable[[str], None], on_change: Callable[[], None]) -> None:
         self._store, self._warn, self._on_change = store, warn, on_change
         self._read = stored.reader(store)
-        self._saw_it_off = saw_it_off
+        self._saw_it_off = False
         """Whether this daemon has seen a cluster.fw that left the firewall off, and that was not outdated."""
 
     @contextlib.asynccontextmanager

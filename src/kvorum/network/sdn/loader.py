@@ -25,7 +25,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.findings import Finding, Reason
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.memo import Memo
-from kvorum.core.reconciler import Reconciler, Signal, running
+from kvorum.core.reconciler import Reconciler, Signal, once, running
 from kvorum.host_network import kernel as links
 from kvorum.host_network import rtnetlink
 from kvorum.host_network.vnets import forwards, stored
@@ -93,7 +93,10 @@ class NetworkLoader:
         self._listeners: tuple[float, object, set[tuple[str, int]]] = (0.0, None, set())
         """When, and for which forwards, the node's open ports were read."""
         on = [store.on_files("sdn/", "corosync.conf"), store.watch_membership, store.on_published(stored.KEY)]
-        on += [election.changed.watch, *([kernel.changes, netfilter.changes] if system else [])]
+        on.append(election.changed.watch)
+        # Listening may load a module of the kernel, and a host with Docker has many such events.
+        for source in (kernel.changes, netfilter.changes) if system else ():
+            on.append(once(lambda: store.names("sdn"), source, on=[store.on_files("sdn/")]))
         self._reconciler = Reconciler("networks", self._follow, on=on, pause_s=0.05)
         self.changed = Signal()
         self.report = Report()

@@ -6,9 +6,11 @@ import contextlib
 import logging
 import time
 from collections.abc import AsyncIterator, Callable
+from functools import partial
 
 from kvorum.api.declaration import ROOT, Work
 from kvorum.api.tasks import TaskRunner
+from kvorum.api.wiring import Base, Part
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Problem
@@ -125,3 +127,18 @@ class Renewals:
                 work = Work(RENEW_TASK, "", lambda log: self._certificates.order(log, ROOT))
                 await self._tasks.wait(self._tasks.start(work, ROOT))
         return LONGEST_SLEEP_S
+
+
+def set_up(base: Base, open_port: Callable[[], Part]) -> None:
+    """Create the services that order and renew the certificate.
+
+    ``open_port`` lets challenges reach port 80.
+    """
+    paths, changed = base.paths, partial(base.checks.run_soon, CHECK)
+    certificates = Certificates(
+        base.store, paths.state / "acme-order.json", paths.run / "acme", changed, open_port
+    )
+    certificates.recover()
+    renewals = Renewals(base.store, base.add(Certificates, certificates), base.tasks, changed)
+    base.checks.add(CHECK, renewals.problems, every_s=CHECK_EVERY_S)
+    base.run("acme", base.add(Renewals, renewals).running())

@@ -5,17 +5,19 @@ from __future__ import annotations
 import contextlib
 import logging
 from collections.abc import AsyncIterator, Callable, Iterator
+from functools import partial
 from pathlib import Path
 from typing import cast
 
+from kvorum.api.wiring import Base, Phase
 from kvorum.core import reconciler
 from kvorum.core.errors import Conflict, KvorumError, NoQuorum, OutcomeUnknown
 from kvorum.core.features import TODAYS_FORMS
 from kvorum.core.reconciler import TICK_S, Reconciler
-from kvorum.storage.claims import Claimant
+from kvorum.storage.claims import Claimant, Claimants, Holder
 from kvorum.store import Edit, Store, edit_files
 from kvorum.store.node_versions import has_older_node, node_versions
-from kvorum.workflows.upgrade import realm_verify, state_files
+from kvorum.workflows.upgrade import joined_volumes, realm_verify, state_files
 from kvorum.workflows.upgrade.claims import JournalClaims, OldRecordClaims
 from kvorum.workflows.upgrade.held_store import HeldStore
 from kvorum.workflows.upgrade.steps import NODE_STEPS, STORE_STEPS, StoreStep
@@ -120,3 +122,11 @@ class Upgrade:
 
     def _awaits_last_node(self) -> bool:
         return any(self._changes_of(step) for step in STORE_STEPS if step.after_last_node)
+
+
+def set_up(base: Base, upgrade: Upgrade) -> None:
+    """Go on with a migration that has begun, and protect the volumes that only old files name."""
+    base.add(Upgrade, upgrade)
+    base.get(Claimants).add(Holder.FORMER, *upgrade.claimants)
+    base.checks.add(joined_volumes.CHECK, partial(joined_volumes.problems, base.store))
+    base.run("upgrade", upgrade.running(), Phase.UPGRADE)

@@ -26,7 +26,6 @@ from kvorum.monitoring.alerts.cluster_state import (
 from kvorum.notifications import Event
 from kvorum.notifications.conditions import Conditions, is_reporter
 from kvorum.notifications.wording import notification
-from kvorum.server import build
 from kvorum.storage.statistics import StorageRecord
 from kvorum.store import Member, Membership
 
@@ -156,8 +155,9 @@ class Daemon:
 async def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Daemon]:
     daemon = Daemon()
     conditions = Conditions(daemon.store, daemon.notify, clock=lambda: daemon.now)
-    monkeypatch.setattr(build, "Conditions", lambda store, notify: conditions)
-    async with daemon_in(tmp_path, daemon.store, lazy=True).parts["notifications"]:
+    monkeypatch.setattr("kvorum.notifications.service.Conditions", lambda store, notify: conditions)
+    parts = daemon_in(tmp_path, daemon.store).parts
+    async with parts["notifications"], parts["alerts"]:
         daemon.services.add(Conditions, conditions)
         yield daemon
 

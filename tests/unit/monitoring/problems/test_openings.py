@@ -58,7 +58,7 @@ async def test_one_problem_lists_the_recorded_settings_and_no_users_choice(store
 
 
 async def test_closing_does_what_it_can_and_fails_for_the_rest(store: MemoryStore, tmp_path: Path) -> None:
-    daemon = daemon_in(tmp_path, store, lazy=True)
+    daemon = daemon_in(tmp_path, store)
 
     async def call(verb: str, **parameters: str) -> object:
         return await daemon.caller.call(

@@ -124,7 +124,7 @@ async def test_the_old_disks_of_a_failover_are_protected_before_and_after_the_mi
     image = tmp_path / "state/vz/images/100/vm-100-disk-0.raw"
     image.parent.mkdir(parents=True)
     image.write_bytes(bytes(4096))
-    services = daemon_in(tmp_path, store, lazy=True).services
+    services = daemon_in(tmp_path, store).services
     for _ in ("before", "after"):
         with pytest.raises(VolumeNeeded, match="failover"):
             await services.get(Storages).volumes.remove(VolumeId.parse(DISK), ANYTHING)

@@ -8,7 +8,17 @@
 ``kinds`` declares the operations and their rules. ``gate`` enforces the rules.
 """
 
-from kvorum.guests.model.gate.gate import Gate, Participant, locked
+from kvorum.guests.model.gate.gate import Gate, Participant, Participants, Turn, locked
 from kvorum.guests.model.gate.kinds import BACKUP_LOCK, Kind, Operation, Origin
 
-__all__ = ["BACKUP_LOCK", "Gate", "Kind", "Operation", "Origin", "Participant", "locked"]
+__all__ = [
+    "BACKUP_LOCK",
+    "Gate",
+    "Kind",
+    "Operation",
+    "Origin",
+    "Participant",
+    "Participants",
+    "Turn",
+    "locked",
+]

@@ -7,6 +7,7 @@ import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterator, Sequence
 from dataclasses import dataclass, field
+from enum import IntEnum, auto
 from typing import TYPE_CHECKING
 
 from kvorum.core.error_codes import ErrorCode
@@ -15,6 +16,7 @@ from kvorum.core.guest_errors import GuestError, GuestLocked
 from kvorum.core.guest_types import GuestType
 from kvorum.core.keep.permit import Permit
 from kvorum.core.keyed_locks import KeyedLocks
+from kvorum.core.ranked import Ranked
 from kvorum.core.reconciler import Signal
 from kvorum.guests.model.config import GuestConfig
 from kvorum.guests.model.disk_ids import volumes_of
@@ -80,6 +82,29 @@ class Participant:
     def pause_of(self, vmid: int) -> str:
         """Returns why the participant has frozen a guest, or "". The gate then admits only a stop."""
         return ""
+
+
+class Turn(IntEnum):
+    """When the gate asks a participant. The first refusal counts, and keeps the later ones from preparing."""
+
+    NODE = auto()
+    """Whether this node may touch the guest at all. Nobody should take over what the node refuses."""
+    HA = auto()
+    """HA decides where its guests run, and waits for a lease, before anything changes their copies."""
+    JOBS = auto()
+    """Work that only follows operations, or gives way to them. It depends on no other participant."""
+    PRIMARY = auto()
+    """Makes sure that this node has the guest's newest disks, and withdraws the marks of its replicas."""
+    FAILED_DISKS = auto()
+    """Forgets a disk's failure, which is only right once nobody objects to the disk's renewal."""
+    REPLICAS = auto()
+    """Checks the primary's disks and opens sessions, so it needs those disks here."""
+    DISKS = auto()
+    """Ends points in time and the tracking of changes. ``REPLICAS`` must have read that tracking before."""
+
+
+class Participants(Ranked[Turn, Participant]):
+    """The participants of a daemon: ``base.get(Participants).add(Turn.JOBS, participant)``."""
 
 
 @dataclass(slots=True, eq=False)

@@ -1,0 +1,80 @@
+"""Keeps pvedaemon running when one of its features can't start, and keeps the guests safe meanwhile."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import AsyncIterator, Collection, Iterator
+from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
+from dataclasses import replace
+from typing import NoReturn
+
+from kvorum.api.wiring import Base, Part
+from kvorum.core.errors import KvorumError
+from kvorum.guests.model.gate import Kind, Operation, Participant, Participants, Turn
+from kvorum.storage.claims import Claimant, Claimants, Holder
+
+log = logging.getLogger(__name__)
+
+_REMEDY = "run 'systemctl restart pvedaemon'"
+
+
+@contextmanager
+def feature(base: Base, name: str, *, guards_guests: bool = False) -> Iterator[None]:
+    """Surrounds a feature's set-up. If that or its background work can't start, the node gets a problem.
+
+    A feature ``guards_guests`` if guests could lose data or run unfiltered without its say. If its set-up
+    fails, guests can only be stopped, and no disk can be removed.
+    """
+    known = len(base.background)
+    try:
+        yield
+    except Exception as error:
+        del base.background[known:]  # this work may need what the set-up has not created
+        _report(base, name, error)
+        if guards_guests:
+            refusal = _Refusal(name, base.store.node)
+            base.get(Participants).add(Turn.NODE, refusal)
+            base.get(Claimants).add(Holder.CONFIGURATION, refusal)
+    else:
+        added = base.background[known:]
+        base.background[known:] = [
+            replace(each, part=_tolerated(base, each.name, each.part)) for each in added
+        ]
+
+
+@asynccontextmanager
+async def _tolerated(base: Base, name: str, part: Part) -> AsyncIterator[None]:
+    async with AsyncExitStack() as stack:
+        try:
+            await stack.enter_async_context(part)
+        except Exception as error:
+            _report(base, name, error)
+        yield
+
+
+def _report(base: Base, name: str, error: Exception) -> None:
+    log.error("the feature '%s' could not start", name, exc_info=error)
+
+    async def fail() -> NoReturn:
+        raise KvorumError(f"this feature could not start; {_REMEDY}")
+
+    base.checks.add(f"start-{name.replace(' ', '-')}", fail)
+
+
+class _Refusal(Participant, Claimant):
+    """Stands in for a missing feature, and refuses whatever that feature might have refused."""
+
+    label = "failed-feature"
+
+    def __init__(self, name: str, node: str) -> None:
+        self._reason = f"the feature '{name}' could not start on node '{node}', and guests need it; {_REMEDY}"
+
+    def check(self, operation: Operation) -> None:
+        if operation.kind not in (Kind.STOP, Kind.SHUTDOWN):
+            raise KvorumError(self._reason)
+
+    def check_arrival(self, vmid: int) -> None:
+        raise KvorumError(self._reason)
+
+    async def claims(self, hints: Collection[str]) -> NoReturn:
+        raise KvorumError(self._reason)
