@@ -13,8 +13,8 @@ import tomllib
 from collections.abc import Sequence
 from pathlib import Path
 
-from generators import lab_man_page as kvorum_manual
 from generators import man_pages as manual
+from generators import serve_man_page as kvorum_manual
 from node_environment import HOME, MODULES, REPOSITORY, install
 from notices import copyright_file
 
@@ -120,8 +120,8 @@ def add_files(content: Path, version: str) -> None:
         if command not in BARE:
             # bash-completion looks for the command's name
             (completions / command).symlink_to("../../kvorum/completion.bash")
-    lab = f"#!/{HOME}/bin/python -I\nfrom kvorum.cli.kvorum import main\nmain()\n"
-    put(content / "usr/bin/kvorum", lab, 0o755)
+    own = f"#!/{HOME}/bin/python -I\nfrom kvorum.cli.kvorum import main\nmain()\n"
+    put(content / "usr/bin/kvorum", own, 0o755)
     commands = Table.load(modules / "cli/commands.json")
     for program, page in manual.pages(commands, version, kvorum_manual.commands()).items():
         packed(content / f"usr/share/man/man{manual.SECTION}/{program}.{manual.SECTION}.gz", page)

@@ -50,6 +50,7 @@ def install(content: Path) -> None:
         with zipfile.ZipFile(wheel) as archive:
             for member in archive.infolist():
                 Path(archive.extract(member, modules)).chmod(member.external_attr >> 16 & 0o755)
+    shutil.rmtree(modules / "kvorum/devtools")  # a server needs neither the lab nor the simulator
     _tidy(modules)
     _compile(cached / "tools", content, modules / "kvorum")
     (home / "pyvenv.cfg").write_text("home = /usr/bin\ninclude-system-site-packages = false\n")

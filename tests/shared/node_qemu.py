@@ -17,6 +17,12 @@ from pathlib import Path
 
 import pytest
 
+import kvorum
+
+# A test machine has the Debian package, which lacks devtools. ``add_test_helpers`` puts a copy here.
+if Path(__file__).with_name("devtools").is_dir():
+    kvorum.__path__.append(str(Path(__file__).parent))
+
 from kvorum.devtools.lab.cache import cache_dir, hold
 from kvorum.devtools.lab.guest.packages import Apt, FetchFailed
 from kvorum.devtools.lab.guest.tools import unpacked_command

@@ -31,12 +31,10 @@ PROGRAMS: Mapping[str, Program] = {
         ("qm", "pvesr"),
     ),
     "kvorum": Program(
-        "run a node, or a cluster of test machines, on this machine",
-        "kvorum serve runs one node in a directory, without root.\n"
-        "kvorum lab boots a cluster of Debian machines on this machine, and lets them fail. It needs root.\n"
-        "kvorum ha simulates high availability without machines.",
+        "run a node in a directory on this machine",
+        "kvorum serve runs one node in a directory, without root.",
         "install.md",
-        {"~/.local/share/kvorum": "data of kvorum serve", "/var/lib/kvorum-lab": "data of kvorum lab"},
+        {"~/.local/share/kvorum": "data of kvorum serve"},
         ("qm", "pvecm"),
     ),
     "pct": Program(

@@ -213,6 +213,7 @@ class Walk:
 
     def __post_init__(self) -> None:
         run_ok = self.cluster.run_ok
+        self.cluster.add_lossy_disks(NODE)
         run_ok(NODE, "sh", "-c", "cat > /etc/systemd/system/walk-disk.service", input=LOSSY_DISK_UNIT)
         run_ok(NODE, "sh", "-c", "mv /var/lib/kvorum /var/lib/pve-cluster/state && "
             "ln -s pve-cluster/state /var/lib/kvorum && systemctl enable --now walk-disk")  # fmt: skip

@@ -13,6 +13,7 @@ from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum import devtools
 from kvorum.core.errors import KvorumError
 from kvorum.devtools.lab import Lab, LabError
 from kvorum.devtools.lab.commands import cached_roots, find_deb
@@ -46,6 +47,13 @@ while time.monotonic() < end:
 sys.exit(f"the membership is {members}")
 """
 _DAEMON = "/run/kvorum/pvedaemon.sock"
+_ADD_DEVTOOLS = """
+import json, pathlib, sys, kvorum
+for name, text in json.load(sys.stdin).items():
+    file = pathlib.Path(kvorum.__file__).parent / "devtools" / name
+    file.parent.mkdir(parents=True, exist_ok=True)
+    file.write_text(text)
+"""
 
 
 @dataclass
@@ -65,6 +73,13 @@ class Cluster:
     def run_ok(self, node: str, *argv: str, input: str | None = None, timeout_s: float = 120.0) -> str:
         """Runs a command that must succeed, and returns its stdout."""
         return self.lab.exec(node, list(argv), input=input, timeout_s=timeout_s, check=True).stdout
+
+    def add_lossy_disks(self, node: str) -> None:
+        """Copies the lab's code to a node, whose package lacks it, so that the node can mount lossy disks."""
+        source = Path(devtools.__file__).parent
+        files = {str(file.relative_to(source)): file.read_text() for file in source.glob("lab/lossy*.py")}
+        files |= {"__init__.py": "", "lab/__init__.py": ""}
+        self.run_ok(node, "/usr/lib/kvorum/bin/python", "-Ic", _ADD_DEVTOOLS, input=json.dumps(files))
 
     def fails(self, node: str, *argv: str, timeout_s: float = 120.0) -> str:
         """Runs a command that must fail, and returns its stdout and stderr."""

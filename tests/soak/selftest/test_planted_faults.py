@@ -161,6 +161,7 @@ def test_a_late_watchdog_is_named(site: Site) -> None:
 
 
 def test_a_disk_that_ignores_flushes_is_named_beside_one_that_obeys(site: Site) -> None:
+    site.cluster.add_lossy_disks(site.last)
     site.cluster.run_ok(site.last, "tee", "/etc/systemd/system/lossy@.service", input=LOSSY_UNIT)
     add = f"pvesm add dir $s --path /srv/$s --content images --nodes {site.last} --is_mountpoint 1"
     plant = f"mkdir /srv/$s /srv/$s.disk; systemctl enable -q --now lossy@$s; {add}"

@@ -113,6 +113,11 @@ def use_the_modules_from_debian(site: Journey) -> None:
     site.run_ok("n1", "/usr/lib/kvorum/bin/python", "-Ic", "import ldap.controls.libldap, ldap.extop")
 
 
+def find_no_trace_of_unused_features(site: Journey) -> None:
+    traces = "nft list tables | grep kvorum; pgrep -f 'kvorum-dn[s]/'; ls /var/lib/kvorum/firewall; true"
+    assert [site.run_ok(node, "sh", "-c", traces) for node in ("n1", "n2")] == ["", ""]
+
+
 def launch_a_vm_and_protect_both_guests(site: Journey) -> None:
     lab_tutorial.offer_the_labs_guest_as_debian(site)
     site.follow(5)
@@ -200,6 +205,7 @@ STEPS = (
     let_the_firewall_drop_everything,
     migrate,
     use_the_modules_from_debian,
+    find_no_trace_of_unused_features,
     pull_the_plug,
     plug_it_in_again,
     cut_off_a_node_with_a_synchronous_vm,

@@ -95,6 +95,11 @@ def test_the_package_has_the_page_and_the_completions(content: Path) -> None:
         assert f" {path.name}" in path.read_text().splitlines()[-1]
 
 
+def test_the_package_has_neither_the_lab_nor_the_simulator(content: Path) -> None:
+    (code,) = content.glob("usr/lib/kvorum/lib/python3.*/site-packages/kvorum")
+    assert (code / "server/serve.py").is_file() and not (code / "devtools").exists()
+
+
 def test_debians_changelog_points_to_ours(content: Path) -> None:
     entry = gzip.decompress((content / "usr/share/doc/kvorum/changelog.gz").read_bytes()).decode()
     (named,) = re.findall(r"See /(\S+)\.", entry)
@@ -126,6 +131,7 @@ def test_install_remove_purge(machine: Path) -> None:
     code = (machine / "usr/lib/kvorum-code.env").read_text().strip().partition("=")[2]
     probe = "import kvorum, ldap, msgspec; print(kvorum.__file__, ldap.__file__, msgspec.__file__)"
     assert in_root(machine, [f"{code}/bin/python", "-Ic", probe], "import").count(f"{code}/") == 3
+    assert "\n  serve " in in_root(machine, ["kvorum", "--help"], "help")
     assert (machine / "var/lib/pve-cluster").stat().st_mode & 0o777 == 0o700
     wants_dir = machine / "etc/systemd/system/multi-user.target.wants"
     units = {"pve-cluster.service", "pve-guests.service", "pvedaemon.service", "pveproxy.service"}

@@ -7,13 +7,12 @@ from pathlib import Path
 
 import pytest
 from generators import man_pages as manual
-from generators.lab_man_page import commands
+from generators.serve_man_page import commands
 
 from kvorum.cli import arguments, pvesh
 from kvorum.cli.program_texts import PROGRAMS
 from kvorum.cli.table import Table
 from kvorum.cli.usage import options
-from kvorum.devtools.lab.commands import lab
 
 TABLE = Table.load()
 PAGES = manual.pages(TABLE, "1.0", commands())
@@ -41,10 +40,10 @@ def test_a_page_has_every_command_with_its_options(program: str) -> None:
         assert all(f"\n--{option.name} <" in section for option in options(entry)), f"{program} {name}"
 
 
-def test_the_page_of_kvorum_has_the_commands_of_the_lab() -> None:
+def test_the_page_of_kvorum_has_only_what_the_package_has() -> None:
     text = plain("kvorum")
     assert ".SS kvorum serve [OPTIONS]\n" in text and "\n--dir <dir>\n" in text
-    assert all(f".SS kvorum lab {name}" in text for name in lab.commands)
+    assert "kvorum lab" not in text
 
 
 def test_the_page_of_pvesh_has_its_commands_with_descriptions() -> None:

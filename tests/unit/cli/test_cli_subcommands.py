@@ -44,3 +44,14 @@ def test_pvecm_does_not_take_the_machines_cluster_for_that_of_kvorum_serve(
     monkeypatch.setattr(Paths, "system", lambda: installed)
     result = CliRunner(env={"KVORUM_ROOT": str(tmp_path / "served")}).invoke(main, ["pvecm", command])
     assert result.exit_code != 0 and "is this node part of a cluster?" in result.output
+
+
+@pytest.mark.parametrize("tool", ["lab", "ha"])
+def test_without_the_developers_tools_their_commands_say_where_they_are(
+    tool: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    assert f"\n  {tool} " in CliRunner().invoke(main, ["--help"]).output
+    monkeypatch.setattr("importlib.util.find_spec", lambda name: None)
+    assert f"\n  {tool} " not in CliRunner().invoke(main, ["--help"]).output
+    result = CliRunner().invoke(main, [tool, "--help"])
+    assert result.exit_code == 2 and "run it in a clone" in result.output

@@ -25,6 +25,7 @@ from subprocess import CompletedProcess
 from types import TracebackType
 from typing import IO, Any, Self
 
+from kvorum import devtools
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import AgentAbsent, GuestError
 from kvorum.devtools.lab.cache import cache_dir, exclusive_lock
@@ -62,7 +63,11 @@ def add_test_helpers(tar: tarfile.TarFile) -> None:
     """Add tests/shared, and the libraries that it imports, to an archive for a machine."""
     libraries = ("pytest", "_pytest", "py.py", "pluggy", "iniconfig", "packaging", "pygments", "psutil")
     folder = Path(sysconfig.get_path("purelib"))
-    for path in (*_STORE.parent.glob("*.py"), *(folder / name for name in libraries)):
+    for path in (
+        *_STORE.parent.glob("*.py"),
+        Path(devtools.__file__).parent,
+        *(folder / name for name in libraries),
+    ):
         tar.add(path, path.name, filter=lambda file: None if "__pycache__" in file.name else file)
 
 
