@@ -29,10 +29,10 @@ _NUMBERED = re.compile(r"(.*[^0-9])(0|[1-9][0-9]*)")
 
 def all_methods() -> tuple[Method, ...]:
     """Import the ``methods`` of every package and return the declared methods."""
-    source = Path(kvorum.__file__).parent
-    for file in sorted({*source.rglob("methods.py"), *source.rglob("methods/*.py")}):
-        name = ".".join(file.relative_to(source.parent).with_suffix("").parts)
-        importlib.import_module(name.removesuffix(".__init__"))
+    for source in map(Path, kvorum.__path__):
+        for file in sorted({*source.rglob("methods.py"), *source.rglob("methods/*.py")}):
+            name = ".".join(file.relative_to(source).with_suffix("").parts)
+            importlib.import_module(f"kvorum.{name}".removesuffix(".__init__"))
     return declared()
 
 

@@ -108,7 +108,7 @@ def _second_copies(base: Base) -> None:
     places = Reach(copier, base.get(Pruner), lambda: base.get(ClusterSettings))
     owed = base.add(Twins, Twins(store, storages, base.tasks, places, state / "owed-copies"))
     base.checks.add(COPIES_CHECK, owed.problems, on=[owed.changed.watch])
-    base.run("second copies", owed.running())
+    base.run("places of backups", owed.running())
 
 
 @asynccontextmanager

@@ -272,22 +272,26 @@ def _disk_failures(base: Base, manager: GuestManager, outside: Outside) -> None:
 
 def _host_guests(base: Base, manager: GuestManager, outside: Outside) -> HostGuests:
     """Create the service that starts and stops the guests with their host."""
-
-    @asynccontextmanager
-    async def around_shutdown(log: TaskLog) -> AsyncIterator[None]:
-        async with outside.around_shutdown(log):
-            try:
-                yield
-            finally:
-                await base.get(ContainerVolumes).unmount_all(log.line)
-
     contact = FirstContact(base.store, base.paths.run / "looked-for-nodes")
     base.get(Participants).add(Turn.JOBS, contact)
     settle = partial(base.recovery.catch_up, Urgency.BEFORE_GUESTS)
     may_start = base.add(BootConditions, BootConditions()).allow
     marker = base.paths.run / "guests-at-boot"
-    host = HostGuests(manager, base.tasks, marker, settle, around_shutdown, may_start, contact)
+    around = partial(_around_guests, outside.around_shutdown, base.get(ContainerVolumes))
+    host = HostGuests(manager, base.tasks, marker, settle, around, may_start, contact)
     return base.add(HostGuests, host)
+
+
+@asynccontextmanager
+async def _around_guests(
+    around: Callable[[TaskLog], Part], volumes: ContainerVolumes, log: TaskLog
+) -> AsyncIterator[None]:
+    """Surrounds the shutdown of all guests with their host."""
+    async with around(log):
+        try:
+            yield
+        finally:
+            await volumes.unmount_all(log.line)
 
 
 def _left_off(base: Base, manager: GuestManager, host: HostGuests, outside: Outside) -> left_off.LeftOff:

@@ -42,7 +42,7 @@ def test_a_page_has_every_command_with_its_options(program: str) -> None:
 
 def test_the_page_of_kvorum_has_only_what_the_package_has() -> None:
     text = plain("kvorum")
-    assert ".SS kvorum serve [OPTIONS]\n" in text and "\n--dir <dir>\n" in text
+    assert "\nkvorum serve [OPTIONS]\n" in text and "\n--dir <dir>\n" in text
     assert "kvorum lab" not in text
 
 

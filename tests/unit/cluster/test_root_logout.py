@@ -8,13 +8,12 @@ import pytest
 from built import daemon_in
 from memory_store import MemoryStore
 
-from kvorum.api.access import AccessAuthority, Authentication, Keys, sessions
+from kvorum.api.access import Authentication, sessions
 from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import Cluster, join
 from kvorum.cluster.keys.node_files import ensure_node_files
 from kvorum.cluster.leave.steps import leave
 from kvorum.core.paths import Paths
-from kvorum.server import build
 from kvorum.store import Member, Membership
 from kvorum.store.corosync import ConfiguredNode
 from kvorum.store.corosync.configuration import new_cluster
@@ -31,9 +30,9 @@ async def test_roots_ticket_survives_a_cluster_change_unless_root_logs_out_meanw
 ) -> None:
     paths, store, now = Paths.under(tmp_path), MemoryStore("n1"), 1_800_000_000.0
     await ensure_node_files(store, paths)
-    authentication = Authentication(Keys(store), AccessAuthority(store), lambda: now)
-    monkeypatch.setattr(build, "Authentication", lambda keys, authority: authentication)
     daemon = daemon_in(tmp_path, store)
+    authentication = daemon.services.get(Authentication)
+    monkeypatch.setattr(authentication, "_clock", lambda: now)
     ticket, _ = authentication.issue(ROOT)
     now += 1
 

@@ -128,7 +128,7 @@ def test_the_command_imports_nothing_slow(tmp_path: Path) -> None:
         "cffi",
         "kvorum.store.corosync.document",
     }
-    assert not loaded & {"dataclasses", "msgspec", "kvorum.store"}
+    assert not loaded & {"dataclasses", "msgspec", "kvorum.store.api"}
 
 
 def test_links_are_listed_below_with_corosyncs_counters(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -20,7 +20,7 @@ def test_the_daemons_and_the_api_s_description_name_the_packages_version() -> No
 
 def test_the_version_is_later_than_the_released_one() -> None:
     """Without a higher version, ``apt install`` does nothing on a server that has the released package."""
-    lists = (REPOSITORY / "tests/unit/interface").glob("released-*.json.xz")
+    lists = (REPOSITORY / "tests/unit/api/declaration").glob("released-*.json.xz")
     released = [path.name.removeprefix("released-").removesuffix(".json.xz") for path in lists]
     assert released and all(numbers(release) < numbers(VERSION) for release in released)
 
@@ -34,4 +34,4 @@ def test_the_list_of_releases_ends_with_the_one_whose_interfaces_are_kept() -> N
     lines = (REPOSITORY / "packaging/releases").read_text().splitlines()[1:]
     versions = [re.fullmatch(r"([\d.]+) [0-9a-f]{40}", line)[1] for line in lines]
     assert versions == sorted(versions, key=numbers)
-    assert (REPOSITORY / f"tests/unit/interface/released-{versions[-1]}.json.xz").is_file()
+    assert (REPOSITORY / f"tests/unit/api/declaration/released-{versions[-1]}.json.xz").is_file()

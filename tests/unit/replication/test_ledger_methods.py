@@ -14,18 +14,19 @@ ROUTES = Path(kvorum.__file__).parent / "api/declaration/routes.txt"
 OPERATIONS = sorted(Path(__file__).parents[2].glob("shared/ledger_*.py"))
 
 WITHOUT_DATA = (
-    "access", "acme", "firewall", "metrics", "notifications", "problems", "rolling", "sdn", "selftest",
-    "guest_checks", "tasks", "cluster.methods.admitting", "cluster.methods.keys",
-    "cluster.methods.link_changes",
+    "api.access", "node.acme", "network.firewall", "monitoring.metrics", "notifications",
+    "monitoring.problems", "workflows.rolling_update", "network.sdn", "workflows.selftest", "guests.checks",
+    "api.tasks", "cluster.methods.admitting", "cluster.methods.keys", "cluster.methods.link_changes",
     "cluster.methods.page_certificates", "cluster.methods.qdevice", "cluster.methods.tokens",
     "cluster.methods.votes", "cluster.methods.withdrawing", "ha.methods.fencing", "ha.methods.groups",
     "ha.methods.previews", "ha.methods.resources", "ha.methods.rules", "ha.methods.watchdogs",
     "node.methods.certificates", "node.methods.datacenter", "node.methods.files", "node.methods.network",
     "node.methods.packages", "node.methods.power", "node.methods.realm_sync", "node.methods.services",
-    "node.methods.shutdown", "node.methods.status", "node.methods.terminal", "operations.methods.host",
-    "operations.container.methods.console", "operations.container.methods.status",
-    "operations.vm.methods.agent", "operations.vm.methods.console", "operations.vm.methods.mappings",
-    "operations.vm.methods.spice", "operations.vm.methods.status",
+    "node.methods.shutdown", "node.methods.status", "node.methods.terminal", "guests.operations.methods.host",
+    "guests.operations.container.methods.console", "guests.operations.container.methods.status",
+    "guests.operations.vm.methods.agent", "guests.operations.vm.methods.console",
+    "guests.operations.vm.methods.mappings", "guests.operations.vm.methods.spice",
+    "guests.operations.vm.methods.status",
 )  # fmt: skip
 """The packages and modules that have nothing to do with disks. Every other method needs a decision."""
 

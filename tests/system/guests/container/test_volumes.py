@@ -37,6 +37,7 @@ from kvorum.api.declaration.decode import Decoder
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.guest_errors import GuestError, QmpRefused
 from kvorum.core.ids import VolumeId
+from kvorum.guests import service as guests_service
 from kvorum.guests.container.lxc import staging
 from kvorum.guests.container.volumes import (
     ContainerVolumes,
@@ -55,7 +56,6 @@ from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.model.container_config import ContainerConfig
 from kvorum.guests.model.status.statistics import encode_records
 from kvorum.guests.operations.container.upkeep import Upkeep
-from kvorum.server import build
 from kvorum.storage import Storages
 from kvorum.storage.kind import ignore_reservation
 
@@ -294,7 +294,7 @@ async def test_the_hosts_shutdown_writes_out_what_was_left_mounted(node: Node) -
     await node.pct("mount")
     (node.volumes.directory / f"{CT}/rootfs/file").write_bytes(DATA)
     shutdown = Mock(around_guests=contextlib.nullcontext)
-    async with build._around_guests(shutdown, node.volumes, Lines()):
+    async with guests_service._around_guests(shutdown.around_guests, node.volumes, Lines()):
         pass
     assert node.remains() == []
     async with node.volumes.tree(node.config, print) as tree:

@@ -23,7 +23,7 @@ from kvorum import __version__
 from kvorum.core.features import OLDEST_PEER, version_key
 
 HERE = Path(__file__).parent
-REPOSITORY = HERE.parents[2]
+REPOSITORY = HERE.parents[3]
 SOURCE = REPOSITORY / "src" / "kvorum"
 RELEASED = HERE / f"released-{OLDEST_PEER}.0.json.xz"
 VERBS = ("get", "put", "post", "delete")

@@ -109,7 +109,7 @@ def test_only_keep_makes_a_permit() -> None:
         if callee.rpartition(".")[2] == "Permit"
         or (callee == "cast" and "Permit" in ast.unparse(node.args[0]))
     }
-    assert makers and all(module.startswith("keep/") for module in makers), makers
+    assert makers and all(module.startswith("core/keep/") for module in makers), makers
 
 
 def test_only_a_kind_itself_calls_what_lies_behind_the_gate() -> None:

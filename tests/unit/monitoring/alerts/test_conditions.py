@@ -154,11 +154,15 @@ class Daemon:
 @pytest.fixture
 async def daemon(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Daemon]:
     daemon = Daemon()
-    conditions = Conditions(daemon.store, daemon.notify, clock=lambda: daemon.now)
-    monkeypatch.setattr("kvorum.notifications.service.Conditions", lambda store, notify: conditions)
-    parts = daemon_in(tmp_path, daemon.store).parts
-    async with parts["notifications"], parts["alerts"]:
-        daemon.services.add(Conditions, conditions)
+    create = Conditions.__init__
+    monkeypatch.setattr(
+        Conditions,
+        "__init__",
+        lambda self, store, _: create(self, store, daemon.notify, clock=lambda: daemon.now),
+    )
+    built = daemon_in(tmp_path, daemon.store)
+    async with built.parts["notifications"], built.parts["alerts"]:
+        daemon.services.add(Conditions, built.services.get(Conditions))
         yield daemon
 
 
