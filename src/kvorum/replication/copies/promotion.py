@@ -108,73 +108,151 @@ class Promoter:
         return await primary.begin(self._store, vmid, Promotion(node, copy.name, by=node))
 
     async def run(
-        self, file: File, copy: LocalCopy, record: Failover, epoch: int | None, *, who: str, log: TaskLog,
-        offline: str = "", keeps_disks: bool = False,
-    ) -> Failover:  # fmt: skip
+        self,
+        file: File,
+        copy: LocalCopy,
+        record: Failover,
+        epoch: int | None,
+        *,
+        who: str,
+        log: TaskLog,
+        offline: str = "",
+        keeps_disks: bool = False,
+    ) -> Failover:
         """Give a guest the disks of ``copy``, and return the failover that was written with the commit.
 
         ``file`` is the guest's configuration, on any node. ``record`` names the job, the primary's node and
-        the guest's volumes there. The caller holds the guest's mutex and the job's replica, and has made sure
-        that the guest runs nowhere. ``offline`` is a node that could start the guest if it came back; the
-        commit then fails. With ``keeps_disks``, the old disks are never spare. Raises ``KvorumError``. After
-        an error, it is safe to begin again.
+        the guest's volumes there. ``epoch`` is the result of ``begin``. ``offline`` is a node that could
+        start the guest if it came back; the commit then fails. With ``keeps_disks``, the old disks are never
+        spare.
+
+        The caller holds the guest's mutex and the job's replica, and has made sure that the guest runs
+        nowhere. Raises ``KvorumError``. After an error, it is safe to begin again.
         """
-        vmid, store = record.vmid, self._store
-        if (waiting := self._manager.running(vmid)) is not None and waiting.is_incoming:
-            await self._manager.end(vmid, "its node was lost during the migration")
-        if record.session:
-            _check_in_sync(store, copy, record)
+        vmid = record.vmid
+        store = self._store
+        await self._check_ready(copy, record)
+
+        # 1. Decide which of the copy's disks the guest gets, and prepare their volumes.
         judge = CopyJudge(store, record.source)
         before = parse_config(vmid, file.text, file.path)
-        keys, earlier, branch = _paired_disks(store, before, copy, log)
+        pairs = _paired_disks(store, before, copy, log)
         shared = contents.read_shared_storages(store)
-        # A guest that has no other node still has its disks here, and they keep their names.
+        # If the primary is on this node, the guest's former disks are still here, and keep their names.
         local = local_disks(before, shared) if record.source != store.node else {}
-        named = {key: then for key, then in keys.items() if key in local}
+        named = {key: then for key, then in pairs.keys.items() if key in local}
         copy = await self._prepare(copy, before, named, log)
-        replica = copy.replica
-        goes_back = replica is not None and not earlier and branch is None
-        wanted = with_lost_snapshots(before, replica, shared) if replica and goes_back else before
-        disks = {key: copy.disks[then] for key, then in keys.items()}
-        held = carried.Holding() if replica is None else await self._holding(wanted, shared, replica, keys)
-        verdict = judge.verdict(wanted, disks, held.names)
-        _warn(verdict, log)
-        after = verdict.config.edit(contents.new_vmgenid_setting(verdict.config))
-        after = tree.with_volumes_renamed(after, held.volumes)
-        for key in earlier:
-            after = after.with_unused(Disk(copy.disks[key].volume, {}))
-        after = _with_surplus_disks(after, copy, log)
-        if replica is not None and not after.template:
-            after = await self._with_points(judge, after, replica, record)
-        elif copy.history is not None:
-            after = with_points(
-                judge, after, copy.history, storable(store, copy.history).points, expires=True
-            )
+
+        # 2. Build the new configuration in memory. It comes second, because step 1 renames volumes.
+        after, held = await self._with_disks_of(copy, before, pairs, judge, shared, log)
+        after = await self._with_history_of(copy, after, judge, record)
         record, saved_memory = _with_losses(record, before, after, shared)
-        permit = rules.vanished(map(Thing.of_volume, saved_memory), found=())  # its snapshots are lost
+
+        # 3. Commit. The operation's clean-up removes what the configuration does not name, also after a
+        # crash. That is the lost snapshots' saved memory if the commit succeeds, and else a new TPM volume.
+        permit = rules.vanished(map(Thing.of_volume, saved_memory), found=())
         async with self._unfinished.operation(
             vmid, "start from replica", volumes=saved_memory, permit=permit, log=log
         ) as operation:
-            if TPM in copy.disks and (state := after.disks.get(TPM)) is not None and state.volume is not None:
-                name = None
-                if TPM in named and replica is not None:
-                    name = await self._names.for_raw_copy(replica, before, TPM, log.warn)
-                snapshots = [each for each in history.states(after, state.file) if each != history.PRESENT]
-                raw = await raw_tpm_state(self._storages, vmid, state.volume, operation, name, snapshots)
-                after = replaced(after, state.volume, raw, state.size_bytes or 0)
-                after = tree.with_volumes_renamed(after, {state.file: str(raw)})
-            guest = contents.read_identity(store, after)
-            left = None if keeps_disks else _state_left(store, record, before, copy, branch)
-            record = msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest, state=left)
-            lacking = rules.vanished(tree.states(before), found=(Thing.of_state(vmid, n) for n in held.names))
-            move = Move(store.node, after, {}, epoch, branch or Branch(), record, permit=lacking)
+            after = await self._with_raw_tpm(copy, before, after, named, operation, log)
+            record = _settled(store, record, before, after, copy, pairs.branch, keeps_disks=keeps_disks)
+            move = _move_to(store.node, before, after, held, epoch, pairs.branch, record)
+            # The changes that this node has tracked are those of the guest's former disks.
             await self._manager.starter.tracker.begin_anew(vmid)
             async with self._committing:
                 await commit(store, file, move, who, offline)
+
         moment = time.strftime("%F %T", time.localtime(copy.at))
         what = f"the disks of its replica on node '{store.node}'"
         log.line(result(f"{after.label} uses {what}, as they were at {moment}"))
         return record
+
+    async def _check_ready(self, copy: LocalCopy, record: Failover) -> None:
+        """End a migration of the guest to this node, and refuse a copy that is no longer in sync."""
+        # The migration's source may have resumed the guest before it was fenced. So all that has arrived is
+        # discarded, even the whole memory.
+        waiting = self._manager.running(record.vmid)
+        if waiting is not None and waiting.is_incoming:
+            await self._manager.end(record.vmid, "its node was lost during the migration")
+
+        # A failover in sync promises to lose no flushed write, but the primary may have gone on alone since
+        # the copy was chosen. The epoch is raised by now, so if it goes on later, the commit fails.
+        if record.session:
+            _check_in_sync(self._store, copy, record)
+
+    async def _with_disks_of(
+        self,
+        copy: LocalCopy,
+        before: GuestConfig,
+        pairs: _Pairs,
+        judge: CopyJudge,
+        shared: Collection[str],
+        log: TaskLog,
+    ) -> tuple[GuestConfig, carried.Holding]:
+        """Returns the configuration with a prepared copy's volumes, and the snapshots that these have."""
+        # A replica without a branch is a whole earlier state. It brings back the snapshots that the guest
+        # has lost since, for example in a switch to another copy.
+        replica = copy.replica
+        goes_back = replica is not None and not pairs.earlier and pairs.branch is None
+        wanted = with_lost_snapshots(before, replica, shared) if replica and goes_back else before
+
+        # The guest keeps only the snapshots of which the replica has all local volumes.
+        disks = {key: copy.disks[then] for key, then in pairs.keys.items()}
+        if replica is None:
+            held = carried.Holding()
+        else:
+            held = await self._holding(wanted, shared, replica, pairs.keys)
+        verdict = judge.verdict(wanted, disks, held.names)
+        _warn(verdict, log)
+
+        # A new vmgenid tells the guest that its disks have gone back in time.
+        after = verdict.config.edit(contents.new_vmgenid_setting(verdict.config))
+        after = tree.with_volumes_renamed(after, held.volumes)
+
+        # The clean-up removes the replica's volumes that the guest does not name. So a disk that another one
+        # has replaced stays as an unused disk.
+        for key in pairs.earlier:
+            after = after.with_unused(Disk(copy.disks[key].volume, {}))
+        return _with_surplus_disks(after, copy, log), held
+
+    async def _with_history_of(
+        self, copy: LocalCopy, config: GuestConfig, judge: CopyJudge, record: Failover
+    ) -> GuestConfig:
+        """Returns the new configuration with the restore points in a copy's volumes, as snapshots.
+
+        The volumes become the guest's, so a restore point survives only if the commit lists it.
+        """
+        if copy.replica is not None and not config.template:  # a template has no snapshots
+            return await self._with_points(judge, config, copy.replica, record)
+        if copy.history is not None:
+            points = storable(self._store, copy.history).points
+            return with_points(judge, config, copy.history, points, expires=True)
+        return config
+
+    async def _with_raw_tpm(
+        self,
+        copy: LocalCopy,
+        before: GuestConfig,
+        after: GuestConfig,
+        named: Mapping[str, str],
+        operation: VolumeOperation,
+        log: TaskLog,
+    ) -> GuestConfig:
+        """Returns ``after`` with the copy's TPM state in a raw volume, because swtpm reads no other one."""
+        state = after.disks.get(TPM) if TPM in copy.disks else None
+        if state is None or state.volume is None:
+            return after
+
+        # ``_prepare`` has not renamed a volume of another format, because its raw copy gets the disk's name.
+        name = None
+        if TPM in named and copy.replica is not None:
+            name = await self._names.for_raw_copy(copy.replica, before, TPM, log.warn)
+
+        # The new volume gets the TPM's earlier states too. Otherwise, the guest would lose its snapshots.
+        snapshots = [each for each in history.states(after, state.file) if each != history.PRESENT]
+        raw = await raw_tpm_state(self._storages, before.vmid, state.volume, operation, name, snapshots)
+        after = replaced(after, state.volume, raw, state.size_bytes or 0)
+        return tree.with_volumes_renamed(after, {state.file: str(raw)})
 
     async def _with_points(
         self, judge: CopyJudge, config: GuestConfig, replica: Replica, record: Failover
@@ -322,24 +400,44 @@ def _paired_disks(store: Store, config: GuestConfig, copy: LocalCopy, log: TaskL
     If the replica has none of the present disks, it is a whole earlier state of the guest. Only an
     administrator chooses such a replica, so its disks are used. That includes a replica from before a
     rollback that has spared some disks, such as read-only ones.
+
+    The caller holds the guest's mutex and the job's replica. Changes nothing. Raises ``KvorumError`` if the
+    restore point's configuration can't be read.
     """
+    # Without local disks or a restore point, there are no ids to compare, so the keys decide.
     needs = contents.read_needs(store, config)
     if needs is None or copy.replica is None or (point := contents.copy_of(copy.replica)) is None:
         return _Pairs({key: key for key in copy.disks})
+
+    # 1. Find the present disks by their ids. A name proves nothing, because a new disk can get the name of a
+    # destroyed one. Nor does a key, because a disk may have got another one since the last run.
     held = contents.keys_in(needs, point)
     unpaired = copy.disks.keys() - held.values()
+
+    # 2. Among the replica's other disks, find those whose key belongs to another disk now. They must not
+    # pass for that disk. A disk that was only rolled back has lost its id too, but keeps its key, because
+    # the guest might otherwise be left without its boot disk.
     outdated = unpaired & needs.disks.keys()
-    earlier = sorted(outdated & held.keys() | _other_disks(store, needs, point, outdated)) if held else []
+    earlier: list[str] = []
+    if held:
+        displaced = outdated & held.keys()  # the replica has the key's present disk under another key
+        earlier = sorted(displaced | _other_disks(store, needs, point, outdated))
     for key in earlier:
         log.warn(
             f"{key}: the replica has an earlier disk, which the {config.type.noun} keeps as an unused disk"
         )
     keys = {key: key for key in copy.disks if key in unpaired and key not in earlier} | held
+
+    # 3. A disk that the guest takes without its present id makes the replica an earlier state.
     if not held or outdated - {*earlier}:
         log.warn(f"the replica is from before the last restore, rollback or failover of {config.label}")
         return _Pairs(keys, earlier)
-    lacks = any(disk_ids.of(needs.ids, needs.disks[key]).id for key in needs.disks.keys() - held.keys())
-    # A state describes the disks by their keys.
+
+    # 4. The guest goes on from the replica's state only if it gets exactly that state: every replicated
+    # disk, under the same key. Otherwise, the state is unknown. No other copy then counts as contained in
+    # the primary, so each is kept before a run overwrites it.
+    missing = needs.disks.keys() - held.keys()
+    lacks = any(disk_ids.of(needs.ids, needs.disks[key]).id for key in missing)
     is_state = not earlier and not lacks and all(key == then for key, then in held.items())
     return _Pairs(keys, earlier, Branch(point.state, point.at) if is_state else Branch())
 
@@ -375,6 +473,48 @@ def _other_disks(store: Store, needs: contents.Needs, point: contents.Announced,
             is_replaced=key in replaced,
         )
     }
+
+
+def _settled(
+    store: Store,
+    record: Failover,
+    before: GuestConfig,
+    after: GuestConfig,
+    copy: LocalCopy,
+    branch: Branch | None,
+    *,
+    keeps_disks: bool,
+) -> Failover:
+    """Returns the failover's entry as the commit writes it."""
+    # The entry finds its guest by this hash, which a new vmgenid changes.
+    guest = contents.read_identity(store, after)
+    # The old disks may go by themselves only if their state is known. So the entry has no state if a plan
+    # has promised to keep them.
+    left = None if keeps_disks else _state_left(store, record, before, copy, branch)
+    return msgspec.structs.replace(record, settled=True, at=copy.at, guest=guest, state=left)
+
+
+def _move_to(
+    node: str,
+    before: GuestConfig,
+    after: GuestConfig,
+    held: carried.Holding,
+    epoch: int | None,
+    branch: Branch | None,
+    record: Failover,
+) -> Move:
+    """Returns what the commit writes. It may drop only the snapshots that the copy lacks."""
+    found = (Thing.of_state(record.vmid, name) for name in held.names)
+    lacking = rules.vanished(tree.states(before), found=found)
+    return Move(
+        node=node,
+        config=after,
+        ids={},  # the disks' history branches, so no replica of the old disks may pass for a present one
+        epoch=epoch,
+        branch=branch or Branch(),  # ``None`` would say that the old primary has handed over all its writes
+        failover=record,
+        permit=lacking,
+    )
 
 
 def _state_left(
