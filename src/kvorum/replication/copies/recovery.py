@@ -208,26 +208,40 @@ class Recoveries:
     async def _volumes_of(
         self, vmid: int, copy: KeptCopy, operation: VolumeOperation, log: TaskLog
     ) -> LocalCopy:
-        """Returns volumes with a copy's data. New ones are removed afterwards, unless the guest has them."""
+        """Returns volumes with a copy's data, which the guest can write to without harm to another copy.
+
+        The caller holds the guest's mutex and the replica of ``copy.job``. ``operation`` removes new volumes
+        afterwards, unless the guest has them. Raises ``KvorumError``.
+        """
+        # 1. A replica's newest restore point is used in place, because no newer data lies above it.
         if copy.kind == "replica":
-            replica, _ = await asyncio.to_thread(
-                self._receiver.replicas.point, copy.job, copy.base or copy.id
-            )
+            point = copy.base or copy.id  # a session's content is no restore point until it is sealed
+            replica, _ = await asyncio.to_thread(self._receiver.replicas.point, copy.job, point)
             config = self._inventory.config(vmid)
             # A template's disks become base images, which would end the earlier points inside them.
-            if not (config is not None and config.template and len(replica.points) > 1):
+            would_lose_points = config is not None and config.template and len(replica.points) > 1
+            if not would_lose_points:
                 return LocalCopy.of_replica(replica)
+            # Step 2 reads the point's snapshots, which may not have been taken yet.
             await self._receiver.replicas.take_owed(copy.job)
-        disks, stays = {}, any(snapshot for _, snapshot in copy.volumes.values())
+
+        # 2. Copy each disk that lies in a snapshot, because a rollback would destroy the newer data above it.
+        # The chosen state then outlasts the switch, so its EFI disk and its TPM are copied too: a TPM
+        # may have the keys of the other disks. Any other whole volume is used as it is.
+        stays = any(snapshot for _, snapshot in copy.volumes.values())
+        disks = {}
         for key, (name, snapshot) in copy.volumes.items():
             volume = VolumeId.parse(name)
-            if snapshot or (stays and key in STATE_DISKS):  # a TPM may have the keys of the other disks
+            if snapshot or (stays and key in STATE_DISKS):
                 # With a name that the configuration has, a half-written volume would pass for the disk.
                 stem = f"vm-{vmid}-{name_suffix(copy.job or f'{vmid}-0', key)}"
                 volume = await copy_volume(self._storages, key, volume, snapshot, vmid, operation, log, stem)
             disks[key] = ReplicaDisk(str(volume), await self._storages.of(volume).size(volume))
         if copy.kind != "last-state":
             return LocalCopy(copy.at or time.time(), disks)
+
+        # 3. A last state that is used in place ends with the switch. Its restore points would end with it,
+        # so the guest gets them as snapshots.
         history = None if stays else await self._last_states.history_for_guest(vmid, copy.id)
         return LocalCopy(copy.at or time.time(), disks, name=copy.id, history=history)
 
@@ -264,51 +278,97 @@ class Recoveries:
         log: TaskLog,
         keeps_disks: bool,
     ) -> None:
-        vmid, node = survey.vmid, self._store.node
+        """Promote ``local``, the volumes with the data of ``copy``, and keep the guest's other copies.
+
+        The caller holds the guest's mutex and the replica of ``copy.job``. It has raised the ``epoch``, and
+        has then made the ``survey``, in which the guest runs nowhere. Raises ``KvorumError``. After an error
+        in step 5, the guest has switched all the same.
+        """
+        vmid = survey.vmid
+        node = self._store.node
         before = parse_config(vmid, file.text, file.path)
+
+        # 1. Describe the failover. ``source`` is the node that keeps the old primary, or "" for this one.
+        # The commit turns the jobs that replicate to this node, and ``job`` may then reuse the old disks.
         source = "" if survey.primary == node else survey.primary
         incoming = [job.id for job in survey.jobs if job.target == node]
         job = copy.job if local.replica is not None else next(iter(incoming), copy.job)
-        volumes = {key: before.disks[key].file for key in survey.disks if key not in survey.lacks(copy)}
-        record = Failover(
-            vmid=vmid, job=job if source else "", source=source or node, target=node, at=local.at,
-            lost_s=lost_s(self._lag_s(copy, source)), volumes=volumes if source else {},
-            uuid=contents.uuid_of(before), lost_at=self._inventory.last_seen(source),
-            is_voluntary=source not in survey.offline, session=copy.session,
-        )  # fmt: skip
-        for id in sorted({job, *incoming} - {"", copy.job if local.replica is not None else ""}):
+        record = self._failover_to(copy, local, survey, before, source, job)
+
+        # 2. Set aside these jobs' replicas, so that no job removes them. They may be newer than the copy.
+        promoted = copy.job if local.replica is not None else ""
+        for id in sorted({job, *incoming} - {"", promoted}):
             await self._set_aside(id, locked=id == copy.job, log=log)
-        used = {key for key, disk in local.disks.items() if disk.volume == copy.volumes.get(key, ("",))[0]}
-        if source and copy.kind == "last-state":  # its own TPM may have the name that the guest's copy needs
-            for name in (volumes[k] for k in volumes.keys() - used if copy.volumes[k] == (volumes[k], "")):
-                await self._move_aside(vmid, VolumeId.parse(name))
-        local = await self._named(local, before, operation)  # only now are the other copies safe
+
+        # 3. Name the new volumes like the disks. From then on they pass for the disks, even if the commit
+        # never comes. So this waits until the other copies are safe.
+        used = _used_in_place(copy, local)
+        if source and copy.kind == "last-state":
+            await self._free_names(copy, record, used)
+        local = await self._named(local, before, operation)
         if copy.kind == "last-state":
             local = replace(local, given_up=frozenset(used))
+
+        # 4. Commit. If the guest's node returns first, it may start the guest, so the commit must then fail.
         offline = survey.owner if survey.owner in survey.offline else ""
         record = await self._promoter.run(
             file, local, record, epoch, who=who, log=log, offline=offline, keeps_disks=keeps_disks
         )
         self._on_switched(_history_sentence(before.type, copy, record, source))
+
+        # 5. Clean up. Only now does a last state give up its volumes, so a failed commit leaves it whole.
         if copy.kind == "last-state":
-            for state in (each for each in await self._last_states.of(vmid) if each.snapshot == copy.id):
-                if lost := sorted(name for name in state.lost_snapshots if not name.startswith(PREFIX)):
-                    log.warn(
-                        f"a kept replica does not bring the {survey.type.noun}'s earlier snapshots back: "
-                        f"{', '.join(lost)}"
-                    )
+            await self._warn_of_lost_snapshots(survey, copy, log)
             await self._last_states.release_used(vmid, copy.id, used)
         if not source:
             await self._keep_as_unused(before, survey, who, log)
+        # Without a source, the entry has no job. The promoted replica's record must go in any case.
         await self._promoter.tidy(msgspec.structs.replace(record, job=job), log)
-        if source and copy.session:
-            log.line(f"the replica was in sync, so the VM has all that it has flushed on node '{source}'")
-        elif source and copy.at:
-            lag = span(max(record.lost_s, 1))
-            log.line(f"the {before.type.noun} lacks up to {lag} of its writes on node '{source}'")
-        place = [(each.node, each.id) for each in survey.copies].index((copy.node, copy.id))
-        for newer in survey.copies[:place]:
-            log.warn(f"newer data stays in the timeline: {newer.describe(survey.now)}")
+        _log_loss(before.type, survey, copy, record, source, log)
+
+    def _failover_to(
+        self, copy: KeptCopy, local: LocalCopy, survey: Survey, before: GuestConfig, source: str, job: str
+    ) -> Failover:
+        """Returns the entry that protects the old disks until ``source`` has made them a last state.
+
+        It lists the disks that the copy replaces. ``Promoter.run`` adds the other volumes that stay behind.
+        """
+        node = self._store.node
+        volumes = {key: before.disks[key].file for key in survey.disks if key not in survey.lacks(copy)}
+        return Failover(
+            vmid=survey.vmid,
+            job=job if source else "",
+            source=source or node,
+            target=node,
+            at=local.at,
+            lost_s=lost_s(self._lag_s(copy, source)),
+            volumes=volumes if source else {},
+            uuid=contents.uuid_of(before),
+            lost_at=self._inventory.last_seen(source),
+            is_voluntary=source not in survey.offline,  # an online node's disks never go by themselves
+            session=copy.session,
+        )
+
+    async def _free_names(self, copy: KeptCopy, record: Failover, used: set[str]) -> None:
+        """Move aside each whole volume that a last state keeps, if the guest's copy of it needs its name.
+
+        That happens to a TPM: it has no snapshots, so the first run back has left it under the disk's name.
+        """
+        for key in record.volumes.keys() - used:
+            name = record.volumes[key]
+            if copy.volumes[key] == (name, ""):
+                await self._move_aside(record.vmid, VolumeId.parse(name))
+
+    async def _warn_of_lost_snapshots(self, survey: Survey, copy: KeptCopy, log: TaskLog) -> None:
+        """Name the user's snapshots that a last state has, but that the guest does not get back."""
+        for state in await self._last_states.of(survey.vmid):
+            if state.snapshot != copy.id:
+                continue
+            if lost := sorted(name for name in state.lost_snapshots if not name.startswith(PREFIX)):
+                log.warn(
+                    f"a kept replica does not bring the {survey.type.noun}'s earlier snapshots back: "
+                    f"{', '.join(lost)}"
+                )
 
     def _lag_s(self, copy: KeptCopy, source: str) -> float | None:
         """Returns the seconds from a copy until its guest's node was lost, or until now if that's unknown.
@@ -357,6 +417,27 @@ class Recoveries:
             raise KvorumError(f"{refusal}.\n{advice}").meaning(Failure.NEVER)
         log.warn(f"{refusal}, and its old node is off, so it uses {copy.describe(survey.now)}")
         await self.use(vmid, copy, confirmed=False, who=operation.who, log=log)
+
+
+def _used_in_place(copy: KeptCopy, local: LocalCopy) -> set[str]:
+    """Returns the keys of the disks for which the guest gets a copy's own volume, and no new one."""
+    return {key for key, disk in local.disks.items() if disk.volume == copy.volumes.get(key, ("",))[0]}
+
+
+def _log_loss(
+    type: GuestType, survey: Survey, copy: KeptCopy, record: Failover, source: str, log: TaskLog
+) -> None:
+    """Say which writes the guest lacks after a switch, and which copies have newer data."""
+    if source and copy.session:
+        log.line(f"the replica was in sync, so the VM has all that it has flushed on node '{source}'")
+    elif source and copy.at:
+        lag = span(max(record.lost_s, 1))
+        log.line(f"the {type.noun} lacks up to {lag} of its writes on node '{source}'")
+
+    # The survey lists the newest copy first.
+    position = [(each.node, each.id) for each in survey.copies].index((copy.node, copy.id))
+    for newer in survey.copies[:position]:
+        log.warn(f"newer data stays in the timeline: {newer.describe(survey.now)}")
 
 
 def _history_sentence(type: GuestType, copy: KeptCopy, record: Failover, source: str) -> CodedText:

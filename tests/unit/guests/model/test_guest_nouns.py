@@ -37,7 +37,7 @@ EXCEPTIONS = {
         replication/records/record replication/records/primary:about""",
     "only VMs have synchronous replicas and boot tests": """
         replication/sync/ replication/methods/jobs replication/copies/promotion:_check_in_sync
-        replication/copies/recovery:_switch_to replication/transfer/target:_check_run
+        replication/copies/recovery:_log_loss replication/transfer/target:_check_run
         replication/transfer/target:resume_session replication/transfer/session_host
         replication/records/obstacles replication/records/reports notifications/wording""",
     "only VMs save or migrate their memory": """
