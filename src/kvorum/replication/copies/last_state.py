@@ -158,13 +158,23 @@ class LastStates(Keeper):
         return next((each for each in await self.of(record.vmid) if each.snapshot == record.last_state), None)
 
     async def _secure_failover(self, record: Failover) -> None:
-        """A volume that the VM names is in use again if this node has its primary."""
-        store, vmid = self._manager.store, record.vmid
+        """Record the disks that a failover has left on this node as a last state, unless that is done.
+
+        The caller holds the job's replica, and no paused guest has the disks open. Raises ``KvorumError``.
+        """
+        store = self._manager.store
+        vmid = record.vmid
+        # A conversion records the last state itself.
         if record.job in self._conversions or await self._recorded(record) is not None:
             return
-        # Its last state may have been deleted while the caller waited for the replica.
+
+        # 1. Read the entry again. Its last state may have been deleted while the caller waited for the
+        # replica, and a later volume with an old disk's name must not pass for that disk.
         present = [each for each in failover.of(store, vmid) if each.source == record.source]
         record = next((each for each in present if each.last_state == record.last_state), record)
+
+        # 2. Correct the entry by this node's own note, because a rescuer may have slept through a change of
+        # the disks. The note describes only the latest failover from here, and only while the guest is away.
         file = self._manager.registry.find_file(vmid)
         is_primary = primary.node_of(store, vmid) in ("", store.node)
         tenure = (await self.tenures.all()).get(vmid)
@@ -172,22 +182,33 @@ class LastStates(Keeper):
         added = own_note.unheard_of(record.volumes) if own_note is not None else {}
         if own_note is not None:
             record = await self._corrected(record, own_note)
+
+        # 3. Find the old disks. If the primary is here again, the volumes that the guest names are in use.
         in_use = names_in(file.text) if file is not None and is_primary else frozenset()
+        # These volumes may have the only copy of some writes, so none may go with an earlier last state.
         await self._edit(vmid, lambda index: index.marked(record.volumes.values(), is_expendable=False))
         disks = await self._old_disks(record, added)
-        if left := {key: name for key, name in disks.items() if name not in in_use}:
-            # With forced quorum, the VM may have gone on here without the others' knowledge.
-            is_known = tenure is not None and self._is_contained(vmid, tenure.history.state())
-            is_known = is_known and record.state is not None and not is_primary
-            state = record.state if is_known and await self._are_untouched(vmid, left) else None
-            new = msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state)
-            if own_note is not None and (added or failover.guest_of(store, record) is None):
-                new = msgspec.structs.replace(  # the guest's present settings don't fit these disks
-                    new, config=own_note.config, uuid=own_note.uuid, identity=own_note.identity
-                )
-            # A node has no note during a migration, and for a moment after it.
-            config = parse_config(vmid, tenure.config if tenure is not None else record.config)
-            await self._add(await self._with_history(new, record, config, in_use))
+        left = {key: name for key, name in disks.items() if name not in in_use}
+        if not left:
+            return
+
+        # 4. Old disks whose state is known may go after the first run back. In any doubt, it stays unknown.
+        # With forced quorum, the guest may have gone on here without the others' knowledge. Another tool may
+        # also have written to the disks.
+        is_contained = tenure is not None and self._is_contained(vmid, tenure.history.state())
+        is_known = is_contained and record.state is not None and not is_primary
+        state = record.state if is_known and await self._are_untouched(vmid, left) else None
+
+        # 5. Write the last state, with the settings for a clone and with the restore points in its disks.
+        new = msgspec.structs.replace(self._new(record), unchanged_volumes=left, state=state)
+        if own_note is not None and (added or failover.guest_of(store, record) is None):
+            # The present settings lack some of these disks, or the guest that had the disks is gone.
+            new = msgspec.structs.replace(
+                new, config=own_note.config, uuid=own_note.uuid, identity=own_note.identity
+            )
+        # A node has no note during a migration, and for a moment after it.
+        config = parse_config(vmid, tenure.config if tenure is not None else record.config)
+        await self._add(await self._with_history(new, record, config, in_use))
 
     async def _with_history(
         self, state: LastState, record: Failover, config: GuestConfig, in_use: Collection[str]
@@ -490,22 +511,34 @@ class LastStates(Keeper):
         A disk that supports snapshots gets a snapshot and becomes a volume of the replica. Any other disk is
         copied. The replica can't reuse every disk: for example, the VM may have resized a disk since the
         failover. Such a disk stays unchanged, and is only listed in the VM's ``LastState``.
+
+        This task can outlast the run that holds the job's replica. ``_conversions`` then makes later runs
+        wait for it. Raises ``KvorumError``. After an error or a crash, the next run goes on with it.
         """
-        replicas, job = self._receiver.replicas, request.job
+        replicas = self._receiver.replicas
+        job = request.job
         replica = Replica(
             job=job, vmid=record.vmid, guest=request.guest, uuid=request.uuid, source=request.source
         )
-        sizes, volumes = {disk.key: disk.size for disk in request.disks}, dict[str, tuple[str, int]]()
+        sizes = {disk.key: disk.size for disk in request.disks}
+        volumes: dict[str, tuple[str, int]] = {}
         history = OldHistory(self._storages, replicas, replica, record)
+
+        # A clone that began during steps 1 to 3 would use the disks' former names, so it waits for this lock.
         async with self._renaming[record.vmid]:
+            # 1. Clear up after an interrupted attempt, and end the tracking of the disks.
             await replicas.remove_unfinished(job)  # this fails while a last state is being read
             await self._manager.starter.tracker.begin_anew(record.vmid)
             await self._receiver.renames.finish(record.vmid)
+
+            # 2. Choose the disks. If one was moved aside, the name in the entry may be another volume's now.
             aside = await self._moved_aside(record)
-            reusable = [
-                disk for disk in await reusable_disks(self._storages, record, sizes) if disk[0] not in aside
-            ]
+            fitting = await reusable_disks(self._storages, record, sizes)
+            reusable = [(key, old, new) for key, old, new in fitting if key not in aside]
             to_snapshot = {key for key, old, _ in reusable if has_snapshots(self._storages, old)}
+
+            # 3. Keep each disk's data in a snapshot, which the run can't overwrite, and rename the volume.
+            # The last state is recorded first, because the entry protects the disks only by their old names.
             if await self._recorded(record) is None and (left := await self._old_disks(record)):
                 await self._add(msgspec.structs.replace(self._new(record), unchanged_volumes=left))
             for key, old, new in reusable:
@@ -513,11 +546,16 @@ class LastStates(Keeper):
                     await self._snapshot_and_rename(record, key, old, new)
                     await history.reuse(old, new)
                     volumes[key] = str(new), sizes[key]
+
+        # 4. Copy the disks without snapshots. Their volumes are the last state, so no run may write to them.
         state = await self._recorded(record) or self._new(record)
         for key, old, new in reusable:
             if key not in to_snapshot:
                 suffix = names.suffix(new, record.vmid)
                 volumes[key] = await history.copy(old, suffix, sizes[key], state.points), sizes[key]
+
+        # 5. Give the replica the restore points, also those in detached and former disks. The last state
+        # drops them only after the replica is recorded, so that a crash leaves none of them unlisted.
         await self._take_history(history, state, is_last_chance=False)
         if history.holders or history.taken:
             await asyncio.to_thread(replicas.register, await history.replica(volumes, state.points))
