@@ -174,58 +174,48 @@ class Rollback:
         saves: bool,
         log: TaskLog,
     ) -> str:
-        """Save the locked guest's disks, roll them back, and unlock it. Returns the id of the saved point."""
-        vmid, who, registry = job.vmid, operation.who, self._manager.registry
+        """Save the guest's disks, roll them back, and unlock the guest. Returns the saved point's id, or "".
+
+        The guest is off and has the lock ``rollback``. The caller has entered ``operation`` as a job of the
+        gate, and does not hold the guest's mutex. Raises ``KvorumError``.
+        """
+        vmid = job.vmid
+        who = operation.who
+        # The lock is set before the disks are saved, so only the marker tells how far an earlier attempt got.
         maybe_modified = not await self._is_unchanged(vmid)
         try:
-            # If an earlier attempt has saved the disks, they are in the newest restore point, because the
-            # guest's lock has blocked all runs since then.
-            saved, targets = "", await self._targets(job, id, config, log)
-            if saves and maybe_modified:
-                saved = str(await self._sender.call(job, "newest") or "")
-            elif saves:
-                log.line("saving the current disks as a replica")
-                saved = await self._save(job, id, log)
+            # 1. Pair the disks by their ids, so that none gets another disk's data. Then save them.
+            targets = await self._targets(job, id, config, log)
+            saved = await self._undo_point(job, id, log, is_repeated=maybe_modified) if saves else ""
+
+            # 2. Remove the marker before the first write. After a crash, a guest with a marker is unlocked.
             if not maybe_modified:
                 await self._set_unsaved_marker(vmid, unsaved=False)
+
             async with self._manager.gate.hold(operation):
-                # The target may return its volumes to the point. So after a failure, nothing is known.
-                # A disk that stays has other content than its copy in the point, so it gets no suspects.
-                volumes = {
-                    key if targets.get(key) == key else f"{key}.other": disk.file
-                    for key, disk in replicated(config, self._storages).items()
-                }
+                # 3. Overwrite the blocks that differ. The target may return its volumes to the point, so the
+                # tracker first forgets the disks' changes. After a failure, a run then compares whole disks.
                 async with (
-                    self._manager.starter.tracker.rolling_back(
-                        vmid, f"{bitmap_prefix(job.id)}.{id}", volumes
-                    ) as suspects,
+                    self._tracking(job, id, config, targets) as suspects,
                     self._open_point_disks(job, id) as remote,
                     self._open_guest_disks(config, targets, permit) as local,
                 ):
-                    known = {key: blocks for key, blocks in suspects.items() if targets.get(key) == key}
-                    extents = {
-                        key: await self._differing_ranges(job, local[key], remote[key], known.get(key))
-                        for key in local
-                    }
-                    needs = [
-                        await self._need(config.disks[targets[key]], local[key], remote[key], extents[key])
-                        for key in local
-                    ]
+                    extents = await self._compare(job, targets, local, remote, suspects)
+                    needs = await self._needs(config, targets, local, remote, extents)
                     size = sum(extent.length for ranges in extents.values() for extent in ranges)
                     log.line(f"receiving {size / MIB:.1f} MiB of differences")
-                    async with self._storages.space.reserve([*filter(None, needs)]) as room:
+                    # The space is reserved first, so that a lack of it finds the disks unchanged.
+                    async with self._storages.space.reserve(needs) as room:
                         maybe_modified = True
                         await room.guard(_overwrite(job, local, remote, extents))
-                changes = contents.new_vmgenid_setting(config)
-                current, restored = (
-                    registry.config(vmid),
-                    [config.disks[key].file for key in targets.values()],
-                )
-                after = current.edit(changes, frozenset({"lock"}))
-                await registry.replace(current, after, who=who, rewritten=restored)
+
+                # 4. Unlock the guest, now that its disks are whole and closed.
+                await self._commit(vmid, config, targets, who)
         except BaseException as error:
+            # Unchanged disks need no lock, also after a cancellation. Half-written ones keep it, so that the
+            # guest can't start from them, and no run replicates them.
             if not maybe_modified:
-                await asyncio.shield(registry.edit(vmid, {}, frozenset({"lock"}), who=who))
+                await asyncio.shield(self._manager.registry.edit(vmid, {}, frozenset({"lock"}), who=who))
             elif isinstance(error, KvorumError):
                 raise ReplicationError(
                     f"{config.label} stays locked, because its disks are only partly rolled back to "
@@ -233,6 +223,68 @@ class Rollback:
                 ) from error
             raise
         return saved
+
+    async def _undo_point(self, job: Job, id: str, log: TaskLog, *, is_repeated: bool) -> str:
+        """Returns the id of the restore point with the disks from before the rollback, or "" for none."""
+        # The disks of a repeated rollback may be half written, so they are not saved again. If the earlier
+        # attempt has saved them, they are in the newest restore point, because the guest's lock has blocked
+        # all runs since then.
+        if is_repeated:
+            return str(await self._sender.call(job, "newest") or "")
+        log.line("saving the current disks as a replica")
+        return await self._save(job, id, log)
+
+    def _tracking(
+        self, job: Job, id: str, config: GuestConfig, targets: Mapping[str, str]
+    ) -> contextlib.AbstractAsyncContextManager[dict[str, BlockSet]]:
+        """Returns the context in which the disks may change. It yields the blocks written since the point."""
+        # A disk that stays, or that has got another key, has other content than its key's copy in the point.
+        # So it is passed under a key that the tracker does not know, and gets no suspects.
+        volumes = {
+            key if targets.get(key) == key else f"{key}.other": disk.file
+            for key, disk in replicated(config, self._storages).items()
+        }
+        return self._manager.starter.tracker.rolling_back(job.vmid, f"{bitmap_prefix(job.id)}.{id}", volumes)
+
+    async def _compare(
+        self,
+        job: Job,
+        targets: Mapping[str, str],
+        local: Mapping[str, PointDisk],
+        remote: Mapping[str, PointDisk],
+        suspects: Mapping[str, BlockSet],
+    ) -> dict[str, list[Extent]]:
+        """Returns the ranges to overwrite, by key in the replica. Without suspects, a whole disk is read."""
+        known = {key: blocks for key, blocks in suspects.items() if targets.get(key) == key}
+        return {
+            key: await self._differing_ranges(job, local[key], remote[key], known.get(key)) for key in local
+        }
+
+    async def _needs(
+        self,
+        config: GuestConfig,
+        targets: Mapping[str, str],
+        local: Mapping[str, PointDisk],
+        remote: Mapping[str, PointDisk],
+        extents: Mapping[str, Sequence[Extent]],
+    ) -> list[Need]:
+        """Returns the space that the disks take anew when these ranges are written."""
+        needs = [
+            await self._need(config.disks[targets[key]], local[key], remote[key], extents[key])
+            for key in local
+        ]
+        return [*filter(None, needs)]
+
+    async def _commit(self, vmid: int, config: GuestConfig, targets: Mapping[str, str], who: str) -> None:
+        """Unlock the guest, and end the ids of its overwritten disks, in one write to the store."""
+        registry = self._manager.registry
+        # A new vmgenid tells the guest that its disks have gone back in time.
+        changes = contents.new_vmgenid_setting(config)
+        current = registry.config(vmid)
+        # The history of these disks branches, so HA must no longer take an earlier replica for their copy.
+        restored = [config.disks[key].file for key in targets.values()]
+        after = current.edit(changes, frozenset({"lock"}))
+        await registry.replace(current, after, who=who, rewritten=restored)
 
     async def _targets(self, job: Job, id: str, config: GuestConfig, log: TaskLog) -> Mapping[str, str]:
         """Returns ``Match.targets``, and warns about the other disks. Raises ``KvorumError``."""

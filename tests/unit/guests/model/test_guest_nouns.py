@@ -41,7 +41,7 @@ EXCEPTIONS = {
         replication/transfer/target:resume_session replication/transfer/session_host
         replication/records/obstacles replication/records/reports notifications/wording""",
     "only VMs save or migrate their memory": """
-        guests/operations/snapshots/memory guests/operations/snapshots/snapshots:roll_back
+        guests/operations/snapshots/memory guests/operations/snapshots/snapshots:_warn_of_unloaded_memory
         ha/requests/managed:check guests/operations/migration/departure
         guests/operations/migration/outgoing:check_qemu_allows
         guests/operations/migration/request:problems guests/operations/migration/source

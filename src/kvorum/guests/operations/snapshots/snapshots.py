@@ -301,22 +301,32 @@ class Snapshots:
         ``disks_only``, the guest keeps its settings. ``permit`` must cover the content of each changed disk.
         The volumes ``dropping`` don't become unused disks if another snapshot has them.
 
-        Raises ``KvorumError`` on failure. A rollback is never undone once the configuration records it. If a
-        step fails, the node retries until the rollback is complete.
+        Takes the guest's mutex itself. Raises ``KvorumError`` on failure. A rollback is never undone once the
+        configuration records it. If a step fails, the node retries until the rollback is complete.
         """
         async with self._manager.gate.hold(
             Operation(Kind.ROLLBACK, vmid, Origin.USER, f"rollback to '{name}'")
         ):
+            # 1. Check again under the mutex. This is the last moment at which a refusal changes nothing.
             config, snapshot = await self.check_rollback(vmid, name)
+
+            # 2. Describe the whole rollback in the configuration, because a node that finishes it after a
+            # crash has nothing else. It spares the volumes that hold other disks by now.
             target = config.with_document(config.document.with_values({name: cards or {}}))
             spared = self.spared(config, name, disks_only=disks_only)
             marked = tree.marked(target, name, Step.ROLL_BACK, disks_only=disks_only, spared=spared)
+            # Once it is written, that record stands for the permit. So the permit is checked before.
             permit.check(*contents_of(tree.disks_to_roll_back(marked, tree.snapshot(marked, name))))
+
+            # 3. Record the rollback, which locks the guest, and carry it out as a recovery would.
             try:
                 await self._registry.replace(config, marked, who=who)
             finally:
                 # A write that raised an error may still have recorded the rollback, which must then finish.
+                # A cancellation waits too, because it would leave only some of the disks rolled back.
                 await run_to_completion(self._finish_or_undo(vmid, log, who))
+
+            # 4. Step 3 only warns if it fails, so the lock tells whether the rollback is complete.
             after = self._registry.config(vmid)
             if after.lock == Step.ROLL_BACK.lock:
                 raise GuestError(
@@ -324,23 +334,21 @@ class Snapshots:
                     "the node tries again every minute"
                 )
             log.line(result(f"{config.label} is rolled back to '{name}'"))
-            kept = {ref.disk.file for ref in volume_references(after) if ref.snapshot}.intersection(dropping)
-            if stray := frozenset(key for key, disk in after.unused.items() if disk.file in kept):
-                await self._registry.replace(after, after.edit({}, stray), who=who)
+            await self._drop_unused(after, dropping, who)
+
+            # 5. Load the memory last, because it fits only the disks as they were in the snapshot.
             if snapshot.memory is not None and snapshot.resumes_guest:
                 await self._resume_from_memory(self._registry.vm_config(vmid), snapshot, snapshot.memory, log)
-            if snapshot.has_foreign_memory:
-                log.warn(
-                    f"the disks of {config.label} are rolled back, but the snapshot's memory comes from "
-                    "Proxmox "
-                    f"VE and can't be used here; 'qm start {vmid}' boots the VM as after a power cut"
-                )
-            for key in snapshot.excluded_disks if snapshot.memory is not None else ():
-                log.warn(
-                    f"{config.label} stays off, and its saved memory is not loaded, because {key} does not "
-                    "belong "
-                    f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
-                )
+            _warn_of_unloaded_memory(config, snapshot, log)
+
+    async def _drop_unused(self, config: GuestConfig, dropping: Collection[str], who: str) -> None:
+        """Take the volumes ``dropping`` out of a guest's unused disks, if one of its snapshots names them.
+
+        Any other volume stays listed, because nothing else would keep its data.
+        """
+        kept = {ref.disk.file for ref in volume_references(config) if ref.snapshot}.intersection(dropping)
+        if stray := frozenset(key for key, disk in config.unused.items() if disk.file in kept):
+            await self._registry.replace(config, config.edit({}, stray), who=who)
 
     async def _apply_rollback(self, config: GuestConfig, snapshot: Snapshot, log: TaskLog, who: str) -> None:
         """Carry out a recorded rollback: stop the guest, roll back its disks, and write the configuration."""
@@ -512,6 +520,21 @@ class Snapshots:
     def _closed(self, vmid: int) -> Disks:
         """Returns the disks for checks, and for work on a stopped guest."""
         return Disks(self._storages, vmid, None, self._registry.type_of(vmid))
+
+
+def _warn_of_unloaded_memory(config: GuestConfig, snapshot: Snapshot, log: TaskLog) -> None:
+    """Say why a VM stays off after a rollback, although its snapshot has saved memory."""
+    vmid = config.vmid
+    if snapshot.has_foreign_memory:
+        log.warn(
+            f"the disks of {config.label} are rolled back, but the snapshot's memory comes from Proxmox "
+            f"VE and can't be used here; 'qm start {vmid}' boots the VM as after a power cut"
+        )
+    for key in snapshot.excluded_disks if snapshot.memory is not None else ():
+        log.warn(
+            f"{config.label} stays off, and its saved memory is not loaded, because {key} does not belong "
+            f"to the VM and was not rolled back; boot the VM with 'qm start {vmid}'"
+        )
 
 
 def _with_parts(config: GuestConfig, snapshot: Snapshot) -> list[Thing]:
