@@ -16,7 +16,7 @@ import logging
 import math
 import time
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
@@ -42,7 +42,7 @@ from kvorum.ha.fencing.timing import Timing
 from kvorum.ha.manager.crm import Owner, StoredState, Transaction, observe_node, write
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.orders import Order, parse_order
-from kvorum.ha.manager.round import Decisions, Facts
+from kvorum.ha.manager.round import Decisions, Facts, Takeover
 from kvorum.ha.manager.sentences import LOGGED, cause, sentence
 from kvorum.ha.manager.status_file import FILE, render_status
 from kvorum.ha.manager.waits import Wait
@@ -62,6 +62,17 @@ FENCING_INTERVAL_S = 0.25
 LOAD_INTERVAL_S = 10.0
 """Seconds between two checks of the nodes' measured load, for automatic rebalancing."""
 _INPUT_KEYS = (*announcement.KEYS, offers.KEY, closing.CLUSTER_KEY)
+
+
+@dataclass(slots=True)
+class _Writes:
+    """Collects the parts of one round's transaction."""
+
+    operations: list[Operation] = field(default_factory=list)
+    expected: set[str] = field(default_factory=set)
+    """The paths of the files that must not have changed since the round has read them."""
+    events: list[Event] = field(default_factory=list)
+    """The events to report after the commit, besides those of the decisions."""
 
 
 class Crm:
@@ -356,55 +367,102 @@ class Crm:
 
         Returns the operations, the expected file versions, and additional events to report after the commit.
         The list of operations is empty if there is nothing to write.
+
+        No lock protects a round. Instead, the transaction fails if one of its inputs has changed. This method
+        reads their versions itself, so the caller must not await between its own reading and this call.
+        Raises ``KvorumError`` if a file that it must change is invalid.
         """
-        store, operations, events = self._store, list[Operation](), list[Event]()
-        expected = {
-            FILE,
-            *(records.path(node) for node in {*transaction.fence, *transaction.record_versions}),
-        }
+        writes = _Writes()
+        self._add_status(writes, transaction)
+        self._add_confirmations(writes, decisions)
+        self._add_requests(writes, decisions, orders)
+        self._add_takeovers(writes, transaction, decisions)
+        expect = [Expect.as_read(path, self._store.read(path)) for path in sorted(writes.expected)]
+        return writes.operations, expect, writes.events
+
+    def _add_status(self, writes: _Writes, transaction: Transaction) -> None:
+        """Write the manager's record, and write and delete the nodes' fencing records."""
+        # Every round expects the manager's record, so two managers can't both change it from one state.
+        writes.expected.add(FILE)
+        # A takeover expects its source's fencing record, which is deleted when that node returns. So the node
+        # keeps its guests or loses them, but never both.
+        writes.expected.update(map(records.path, {*transaction.fence, *transaction.record_versions}))
+
         if transaction.status is not None:
-            operations.append(Write.of(FILE, render_status(transaction.status, store.node, int(time.time()))))
-        operations += [
-            Write(records.path(node), records.encode(boot)) for node, boot in transaction.fence.items()
-        ]
-        operations += [Delete(records.path(node)) for node in transaction.release]
-        for node in {
-            str(event.facts["node"]) for event in decisions.events if event.kind == "fence_confirmed"
-        }:
-            paths = (waivers.path(node), shutdown_record_path(node))  # the guests no longer wait for the node
-            operations += [Delete(path) for path in paths if store.read(path) is not None]
-            expected.update(paths)
+            text = render_status(transaction.status, self._store.node, int(time.time()))
+            writes.operations.append(Write.of(FILE, text))
+        for node, boot in transaction.fence.items():
+            writes.operations.append(Write(records.path(node), records.encode(boot)))
+        for node in transaction.release:
+            writes.operations.append(Delete(records.path(node)))
+
+    def _add_confirmations(self, writes: _Writes, decisions: Decisions) -> None:
+        """Delete the waiver and the shutdown record of each node that an administrator has confirmed off.
+
+        With either file, the node's guests would go on waiting for it, unless a replica has everything.
+        """
+        nodes = {str(event.facts["node"]) for event in decisions.events if event.kind == "fence_confirmed"}
+        for node in nodes:
+            paths = (waivers.path(node), shutdown_record_path(node))
+            writes.operations += [Delete(path) for path in paths if self._store.read(path) is not None]
+            writes.expected.update(paths)
+
+    def _add_requests(self, writes: _Writes, decisions: Decisions, orders: File | None) -> None:
+        """Empty the file of orders, and write the requested states that the round has changed.
+
+        Both files are expected, so that an order or a setting that a user adds meanwhile is not overwritten.
+        """
         if orders is not None and orders.data:
-            operations.append(Write(COMMANDS, b""))
-            expected.add(COMMANDS)
+            writes.operations.append(Write(COMMANDS, b""))
+            writes.expected.add(COMMANDS)
         if decisions.requests:
-            file = changes.read_file(store, RESOURCES)
+            file = changes.read_file(self._store, RESOURCES)
             for sid, request in decisions.requests.items():
                 file = file.changed(sid, {"state": str(request)})
-            operations.append(Write.of(RESOURCES, file.render()))
-            expected.add(RESOURCES)
+            writes.operations.append(Write.of(RESOURCES, file.render()))
+            writes.expected.add(RESOURCES)
+
+    def _add_takeovers(self, writes: _Writes, transaction: Transaction, decisions: Decisions) -> None:
+        """Move the guests that are taken over, and record what their old and new nodes must know."""
         configs = self._facts.configs(transaction.owner_versions)
-        operations += missing_folders(store, *(each.target for each in decisions.takeovers))
+
+        # 1. Move the configurations. The store would refuse the whole round if a target had no folder.
+        writes.operations += missing_folders(self._store, *(each.target for each in decisions.takeovers))
         for decision in decisions.takeovers:
-            if decision.sid in configs and decision.point is None:
-                guest_file = configs[decision.sid][1]
-                verdict = self._facts.fits.failover(vmid_of(decision.sid), guest_file, decision.target)
-                operations += takeover.operations(guest_file, decision, verdict)
-                events += takeover.losses(decision, verdict)
-            elif decision.sid in configs:
-                replica_operations, _ = self._facts.replicas.takeover(
-                    configs[decision.sid][1], decision, self._ran_until(decision.sid, decision.source)
-                )
-                operations += replica_operations
-                expected.add(primary.path(vmid_of(decision.sid)))
-        operations += [
-            taken.mark(node, vmid_of(sid), transaction.move[sid]) for node, sid in sorted(transaction.marks)
-        ]
-        operations += self._off_records(decisions)
+            if decision.sid in configs:
+                self._add_move(writes, decision, configs[decision.sid][1])
+
+        # 2. Mark the guests on their old nodes. Such a node may only have paused a guest, and must kill it
+        # without a thaw. The configuration alone would not tell it so, because it can leave and come back.
+        for node, sid in sorted(transaction.marks):
+            writes.operations.append(taken.mark(node, vmid_of(sid), transaction.move[sid]))
+
+        # 3. Record which nodes and guests are known to be off, so that a promotion by hand need not ask.
+        writes.operations += self._off_records(decisions)
+
+        # 4. Let the new nodes pass the old nodes' locks on a file server. A node with a damaged disk is not
+        # fenced, so its locks still count.
         fenced = [each for each in decisions.takeovers if each.sid in configs and not each.is_damaged]
-        operations += map(takeover.permit, fenced)
-        expected |= {file.path for _, file in configs.values()}
-        return operations, [Expect.as_read(path, store.read(path)) for path in sorted(expected)], events
+        writes.operations += map(takeover.permit, fenced)
+
+        # A guest whose configuration has changed meanwhile may have migrated, and may be running elsewhere.
+        writes.expected.update(file.path for _, file in configs.values())
+
+    def _add_move(self, writes: _Writes, decision: Takeover, file: File) -> None:
+        """Move one guest's configuration ``file`` to the node that takes the guest over."""
+        vmid = vmid_of(decision.sid)
+        if decision.point is None:
+            # The guest keeps its disks, so the move is all that it needs.
+            verdict = self._facts.fits.failover(vmid, file, decision.target)
+            writes.operations += takeover.operations(file, decision, verdict)
+            writes.events += takeover.losses(decision, verdict)
+        else:
+            # The move only orders a failover, and the new node promotes its replica later. The order rests on
+            # the record of copies, which says where the primary is, and whether the replica is in sync.
+            ran_until = self._ran_until(decision.sid, decision.source)
+            operations, _ = self._facts.replicas.takeover(file, decision, ran_until)
+            writes.operations += operations
+            writes.expected.add(primary.path(vmid))
 
     def _ran_until(self, sid: str, node: str) -> float:
         """Returns the time up to which a guest may have run on the node that it is taken from."""

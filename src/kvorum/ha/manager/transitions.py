@@ -374,7 +374,14 @@ def _fence(round: Round, sid: str, status: Status) -> None:
 
 
 def _recovery(round: Round, sid: str, status: Status) -> None:
+    """Choose the node that takes a guest over, or record why the guest waits.
+
+    A resource enters ``recovery`` only when its guest is certainly off or paused on ``status.node``. That
+    node may have returned since. This function changes only the ``round``, and needs no lock.
+    """
     resource = round.resources[sid]
+
+    # 1. A guest that was still being created or cloned is incomplete, so no node may start it.
     if resource.lock in UNFINISHED:
         round.log_event("recovery_unfinished", service=sid, lock=resource.lock)
         round.amend(
@@ -384,17 +391,23 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
         )
         round.change(sid, State.ERROR)
         return
+
+    # 2. A move may have finished just before its source failed. The guest then belongs to the move's target,
+    # and the source's fencing proves nothing. Even if the target is lost too, the guest may still be running
+    # there, so a takeover could run it twice.
     if resource.node not in ("", status.node):
-        # A move finished just before its source node failed. The guest now belongs to the move's target.
-        # Even if the target is lost too, the guest may still be running there.
         round.log_event("location_fixup", service=sid, node=resource.node)
         round.change(sid, wanted(round, sid), node=resource.node)
         return
+
+    # 3. A failover loses the writes that its replica lacks. So wait for a node that is back and may have
+    # more of them, although it can't get guests yet. A guest on shared storage loses nothing, and goes on.
     if resource.copies is not None and any(map(round.is_rejoining, (status.node, *resource.copies))):
         round.wait(
             sid, Cause.RETURNING, "A node with its disks or a replica is returning, and may have newer data."
         )
         return
+    # During a failover, the guest's node has only a replica, and is then among the copies.
     has_own_disks = resource.copies is not None and status.node not in resource.copies
     if has_own_disks and round.awaits_lrm(sid):
         # A failover would needlessly cost the guest its snapshots and its unused disks.
@@ -404,32 +417,53 @@ def _recovery(round: Round, sid: str, status: Status) -> None:
             f"Node {status.node} is back with its disks. The guest starts once pve-ha-lrm runs there.",
         )
         return
+
+    # 4. Choose the node. The board uses a node in maintenance last, and so would prefer an older replica to
+    # the guest's own disks there. The guest stays with its newest data instead, and migrates away later.
     if has_own_disks and round.up_in_maintenance(status.node):
-        # The guest's own node has the newest data. So the guest stays there for now, and migrates away later.
         target: str | None = status.node
     else:
         target = round.board.recover(sid, status)
+
     if target is None:
-        too_old = resource.why_too_old(round.board.wide.allowed(sid))
-        if too_old and resource.is_intact and resource.request is Request.STARTED and round.lost(status.node):
-            round.wait(
-                sid,
-                Cause.INTACT,
-                f"Node {status.node} was shut down, and has newer data than the guest's replica. Start "
-                f"{status.node} again. To start the guest from the replica and lose the newer data, run: "
-                f"ha-manager fence-confirm {status.node}",
-            )
-        else:
-            round.wait(sid, *_why_no_target(round.board.wide, round.resources[sid]))
-        if resource.request is Request.DISABLED:
-            round.change(sid, State.STOPPED)
-        return
+        _wait_for_target(round, sid, status)
+    else:
+        _take_over(round, _takeover_to(target, sid, resource, status))
+
+
+def _wait_for_target(round: Round, sid: str, status: Status) -> None:
+    """Record why no node can take a guest over. The guest stays in ``recovery``, unless it is disabled."""
+    resource = round.resources[sid]
+    too_old = resource.why_too_old(round.board.wide.allowed(sid))
+    if too_old and resource.is_intact and resource.request is Request.STARTED and round.lost(status.node):
+        # A node that was shut down in order still has every write. Only the administrator may give these up.
+        round.wait(
+            sid,
+            Cause.INTACT,
+            f"Node {status.node} was shut down, and has newer data than the guest's replica. Start "
+            f"{status.node} again. To start the guest from the replica and lose the newer data, run: "
+            f"ha-manager fence-confirm {status.node}",
+        )
+    else:
+        round.wait(sid, *_why_no_target(round.board.wide, resource))
+
+    # A disabled guest needs no node, and may stay on a lost one.
+    if resource.request is Request.DISABLED:
+        round.change(sid, State.STOPPED)
+
+
+def _takeover_to(target: str, sid: str, resource: Resource, status: Status) -> Takeover:
+    """Returns the takeover of a fenced guest. ``target`` may be the guest's own node, if that is back."""
+    # The guest's own node may only have paused the guest, and removes a stale lock itself.
     lock = LOCKS.get(resource.lock, Lock.KEEP)
     if target == status.node and lock is Lock.REMOVE:
-        lock = Lock.KEEP  # the node may only have paused the guest, and removes a stale lock itself
-    elsewhere = resource.copies is not None and target != status.node
-    point = resource.copies.get(target) if elsewhere and resource.copies is not None else None
-    _take_over(round, Takeover(sid, status.node, target, lock, point))
+        lock = Lock.KEEP
+
+    # Only a guest that leaves its local disks behind needs a replica.
+    point = None
+    if resource.copies is not None and target != status.node:
+        point = resource.copies.get(target)
+    return Takeover(sid, status.node, target, lock, point)
 
 
 def _take_over(round: Round, takeover: Takeover) -> None:
