@@ -132,3 +132,13 @@ async def test_an_old_failover_does_not_remove_a_later_replica_of_its_job(three_
     failovers = three_nodes["n2"].service(Failovers)
     await failovers._take_all_steps(None)
     assert [len(each.points) for each in three_nodes["n2"].service(Receiver).replicas.all()] == [1]
+
+
+async def test_a_guest_that_has_lost_one_of_its_disks_can_go_on_with_the_other(
+    three_nodes: ThreeNodes,
+) -> None:
+    await three_nodes.create(100, scsi0="local:0.01,format=qcow2", scsi1="local:0.01,format=qcow2")
+    await three_nodes.replicate(100, "n3")
+    next(three_nodes["n1"].root.rglob("vm-100-disk-1.qcow2")).unlink()
+    await three_nodes.run("POST", "/kvorum/copies/100/recover", {"copy": "disks", "node": "n1", "start": 1})
+    assert three_nodes.runs_on(100) == "n1"

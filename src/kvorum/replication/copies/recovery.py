@@ -434,8 +434,9 @@ def _log_loss(
         lag = span(max(record.lost_s, 1))
         log.line(f"the {type.noun} lacks up to {lag} of its writes on node '{source}'")
 
-    # The survey lists the newest copy first.
-    position = [(each.node, each.id) for each in survey.copies].index((copy.node, copy.id))
+    # The survey lists the newest copy first. It leaves out the guest's own disks, than which none is newer.
+    listed = [(each.node, each.id) for each in survey.copies]
+    position = listed.index((copy.node, copy.id)) if (copy.node, copy.id) in listed else 0
     for newer in survey.copies[:position]:
         log.warn(f"newer data stays in the timeline: {newer.describe(survey.now)}")
 
