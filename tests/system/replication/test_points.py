@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import subprocess
 from collections.abc import AsyncIterator
+from unittest.mock import AsyncMock
 
 import guests_world
 import pytest
@@ -308,3 +309,44 @@ async def test_a_rollback_that_is_repeated_after_a_crash_before_its_saving_run_s
     assert registry.lock(100) == "rollback"
     await go_back(replication, first.id)
     assert len(replication.replica().points) == 3, "the first, the saved disks, and the restored disks"
+
+
+async def interrupt(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch, id: str, *, saves: bool = True
+) -> str:
+    """Lets a rollback fail while it writes, and returns its error."""
+    job = jobs(replication.source.store)["100-0"]
+    with monkeypatch.context() as patched, pytest.raises(KvorumError, match="stays locked") as raised:
+        patched.setattr(rollbacks, "copy", AsyncMock(side_effect=KvorumError("the connection has ended")))
+        await rollback(replication).run(job, id, ANYTHING, saves=saves, who="root@pam", log=replication.log)
+    return str(raised.value)
+
+
+@pytest.mark.parametrize("saves", [True, False])
+async def test_a_repeated_rollback_offers_an_undo_only_if_the_first_attempt_has_saved_the_disks(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch, saves: bool
+) -> None:
+    first = await replication.run()
+    await replication.run()
+    await interrupt(replication, monkeypatch, first.id, saves=saves)
+    newest = replication.replica().points[-1].id
+    await go_back(replication, first.id)
+    offers = [line.rpartition(" ")[2] for line in replication.log.lines if "to undo that" in line]
+    assert offers == [newest] * saves
+
+
+async def test_a_repeated_rollback_leaves_no_half_written_disk_out(
+    replication: Replication, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    registry = replication.source.manager.registry
+    line = registry.config(100).settings["scsi1"]
+    await registry.edit(100, {"scsi1": f"{line},replicate=0"}, who="root@pam")
+    without = await replication.run()
+    await registry.edit(100, {"scsi1": line}, who="root@pam")
+    both = await replication.run()
+    await interrupt(replication, monkeypatch, both.id)
+    with pytest.raises(KvorumError, match=f"has partly overwritten scsi1.*go back to {both.id}"):
+        await go_back(replication, without.id)
+    assert registry.lock(100) == "rollback"
+    await go_back(replication, both.id)
+    assert registry.lock(100) == ""

@@ -17,7 +17,7 @@ from pathlib import Path
 import msgspec
 
 from kvorum.api.declaration import TaskLog
-from kvorum.core import durable
+from kvorum.core import durable, lenient
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
 from kvorum.core.guest_errors import DiskDamaged
@@ -60,6 +60,16 @@ class _Listed(msgspec.Struct, frozen=True):
     ids: Mapping[str, str] = {}
 
 
+class _Attempt(msgspec.Struct, frozen=True):
+    """What a rollback has done before its first write. It is stored, so fields may only be added."""
+
+    point: str
+    saved: str
+    """The restore point with the disks from before the rollback, or "" if they were not saved."""
+    volumes: tuple[str, ...]
+    """The volumes that may be half written."""
+
+
 class Rollback:
     """Rolls back this node's guests."""
 
@@ -71,7 +81,7 @@ class Rollback:
         """The folder for marker files, which are named after the guests' ids.
 
         A marker exists from the start of a rollback until the guest's current disks are saved as a restore
-        point.
+        point. From then until its end, ``VMID.attempt`` has an ``_Attempt``.
         """
         self.finisher = Finisher(
             "rollbacks to replicas",
@@ -183,12 +193,20 @@ class Rollback:
         who = operation.who
         # The lock is set before the disks are saved, so only the marker tells how far an earlier attempt got.
         maybe_modified = not await self._is_unchanged(vmid)
+        earlier = await self._attempt(vmid) if maybe_modified else None
+        if earlier is not None and earlier.point != id:
+            await self._check_covers(job, id, config, earlier)
         try:
             # 1. Pair the disks by their ids, so that none gets another disk's data. Then save them.
             targets = await self._targets(job, id, config, log)
-            saved = await self._undo_point(job, id, log, is_repeated=maybe_modified) if saves else ""
+            if maybe_modified:
+                saved = await self._saved_before(job, earlier) if saves or earlier else ""
+            else:
+                saved = await self._save(job, id, log) if saves else ""
 
             # 2. Remove the marker before the first write. After a crash, a guest with a marker is unlocked.
+            volumes = tuple(config.disks[key].file for key in targets.values())
+            await self._write(f"{vmid}.attempt", vmid, msgspec.json.encode(_Attempt(id, saved, volumes)))
             if not maybe_modified:
                 await self._set_unsaved_marker(vmid, unsaved=False)
 
@@ -222,17 +240,38 @@ class Rollback:
                     f"replica {id}; run 'pvesr rollback {job.id} {id}' again: {error}"
                 ) from error
             raise
+        with contextlib.suppress(ReplicationError):  # the next rollback replaces the file
+            await self._write(f"{vmid}.attempt", vmid, None)
         return saved
 
-    async def _undo_point(self, job: Job, id: str, log: TaskLog, *, is_repeated: bool) -> str:
-        """Returns the id of the restore point with the disks from before the rollback, or "" for none."""
-        # The disks of a repeated rollback may be half written, so they are not saved again. If the earlier
-        # attempt has saved them, they are in the newest restore point, because the guest's lock has blocked
-        # all runs since then.
-        if is_repeated:
-            return str(await self._sender.call(job, "newest") or "")
-        log.line("saving the current disks as a replica")
-        return await self._save(job, id, log)
+    async def _attempt(self, vmid: int) -> _Attempt | None:
+        """Returns what the interrupted rollback has done. One by Kvorum 0.6 has left no such note."""
+        return await asyncio.to_thread(lenient.from_json_file, self._folder / f"{vmid}.attempt", _Attempt)
+
+    async def _check_covers(self, job: Job, id: str, config: GuestConfig, earlier: _Attempt) -> None:
+        """Raise ``ReplicationError`` if another restore point would leave a disk half written."""
+        match = await self.match(job, id)
+        covered = match.targets.values() if match else config.disks  # a missing point has its own error
+        left = [
+            key for key, disk in config.disks.items() if disk.file in earlier.volumes and key not in covered
+        ]
+        if left:
+            raise ReplicationError(
+                f"an interrupted rollback has partly overwritten {', '.join(left)} of {config.label}, which "
+                f"replica {id} lacks; first go back to {earlier.point}: "
+                f"pvesr rollback {job.id} {earlier.point}"
+            )
+
+    async def _saved_before(self, job: Job, earlier: _Attempt | None) -> str:
+        """Returns the restore point in which an interrupted rollback has saved the disks, or "".
+
+        The disks may be half written now, so they are not saved again.
+        """
+        if earlier is not None:
+            return earlier.saved
+        return str(
+            await self._sender.call(job, "newest") or ""
+        )  # the guest's lock has blocked all later runs
 
     def _tracking(
         self, job: Job, id: str, config: GuestConfig, targets: Mapping[str, str]
@@ -314,6 +353,7 @@ class Rollback:
 
     async def _save(self, job: Job, id: str, log: TaskLog) -> str:
         """Make a restore point of the guest's disks, and return its id. The restore point ``id`` stays."""
+        log.line("saving the current disks as a replica")
         try:
             return (await self._sender.run(job, log, keep_point=id)).id
         except NoSpace as error:
@@ -370,12 +410,16 @@ class Rollback:
         The marker means that the guest's current disks have not been saved as a restore point yet. Raises
         ``ReplicationError``.
         """
-        path = self._folder / str(vmid)
+        await self._write(str(vmid), vmid, b"" if unsaved else None)
+
+    async def _write(self, name: str, vmid: int, data: bytes | None) -> None:
+        """Write one of a guest's files, or remove it for ``None``. Raises ``ReplicationError``."""
+        path = self._folder / name
         try:
-            if unsaved:
-                await durable.in_thread(durable.write, path, b"")
-            else:
+            if data is None:
                 await durable.in_thread(durable.remove, path)
+            else:
+                await durable.in_thread(durable.write, path, data)
         except OSError as error:
             raise ReplicationError(
                 f"can't record the rollback of {self._manager.label(vmid)} in '{path}': {error.strerror}; "
