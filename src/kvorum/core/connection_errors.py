@@ -12,6 +12,15 @@ no message uses ``str(error)`` for such an error.
 ``excerpt(text, secrets)``         the start of a server's answer, or of a program's output
 ``without_secrets(text, secrets)`` a whole text of that kind
 =================================  ==========================================================
+
+**How to add a connection to an outside server**
+
+1. Report its errors with ``describe``, and quote its answers with ``excerpt``. Pass its secrets to both.
+2. If a stored secret goes to the server, call ``require_again`` (``core/stored_secrets.py``) when the address
+   changes.
+3. Plant the secret in ``tests/system/tables/test_secrets_stay_secret.py``, which fails until you do.
+4. Give the whole request one deadline, and read the answer with ``core/limited.py``. Add both limits to the
+   table in ``docs/reference/isolation.md``.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ A method declares its object, and each feature names its own dependents in its m
         return [Dependent(Effect.JOB_FAILS, "nightly", CLUSTER_READERS)]
 
 ``server/dependents.py`` asks the features. Dialogs and commands show the answer before the change.
+
+**How to add.** A feature that names such objects lists its dependents in ``find``, and joins ``PACKAGES`` in
+``server/dependents.py``. The sentences of a new ``Effect`` also go into ``ui/src/i18n/dependents.ts``.
 """
 
 from __future__ import annotations

@@ -4,6 +4,13 @@
 
 The code is the member's name in lower case with hyphens, such as ``guest-not-running``. Clients rely on codes
 and their values, so never rename or remove one. OpenAPI and docs/api/errors.md are generated from this list.
+
+**How to add a code.** Give an error a code if users meet it by clicks.
+
+1. Add a member to ``ErrorCode``, with its meaning and the names of its values.
+2. Raise the error with ``because``. Keep the message complete, because commands print only the message. A
+   parser raises ``InvalidValue(...).because(...)``, and the parameter's error gets that code by itself.
+3. Run ``make generate``, and give the page its sentences, as ``docs/design/interface.md`` says.
 """
 
 from __future__ import annotations

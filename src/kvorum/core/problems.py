@@ -21,7 +21,7 @@ problems of its subject that exist right now::
             return []
         return [NO_BRIDGE.at(Object.node(store.node), node=store.node)]
 
-    services.checks.add("bridge", check_bridge, on=[kernel.changes])
+    base.checks.add("bridge", check_bridge, on=[kernel.changes])
 
 pvedaemon runs each check on its node: at its start, when ``Checks.add`` says, and for ``pvenode problems``.
 The package ``kvorum.monitoring.problems`` publishes the results, and answers ``GET /cluster/problems``.
@@ -32,6 +32,28 @@ The package ``kvorum.monitoring.problems`` publishes the results, and answers ``
 - A check needs no error handling. A check that raises or takes too long becomes an entry itself.
 - Equal entries from several nodes are shown as one entry.
 - An entry that only waits for a node names it in the value ``awaits``. It then belongs to that node's outage.
+
+**How to add an entry**
+
+1. Declare the code at the top level of the module with its check. The fields of ``ProblemType`` say what it
+   needs. Add a ``page_remedy`` if the remedy names a command for which the page has a control, and ``traits``
+   if data or a failover is at risk.
+2. Write the check. Choose the ``Object`` with care, because it decides who sees the entry. A healthy node
+   must have no entry.
+3. Declare a reason with a fixed wording as a ``Reason`` (``core/findings.py``), and pass its ``found(...)``
+   as ``reason``. Clients get it as a nested code. Never take a finished sentence apart.
+4. Register the check in its feature's ``service.py``, with ``base.checks.add``. A check that belongs to no
+   feature goes into ``monitoring/problems/checks/``, and into ``add_checks`` in
+   ``monitoring/problems/service.py``. If every node can derive the problem from the store, add a function to
+   ``monitoring/problems/cluster.py`` instead.
+5. Run ``make generate``. It writes the page's English, its links, and ``docs/reference/problems.md``.
+6. Add ``"code": "Message.|Remedy."`` in German to ``problemTexts`` in ``ui/src/i18n/deProblems.ts``, and a
+   reason to ``problemReasons``. The German never quotes ``{reason}``: the page adds the nested code's German.
+   ``tests/unit/monitoring/problems/test_problem_types.py`` checks the declaration and the German.
+
+Entries of one code share a row if only their node, guest or figures differ
+(``monitoring/problems/causes.py``). A new entry sends a notification by itself. If another type of
+notification reports it, add its code to ``OWN_TYPE`` in ``monitoring/problems/notices.py``.
 """
 
 from __future__ import annotations

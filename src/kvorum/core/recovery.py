@@ -11,6 +11,17 @@ Each kind of operation has a ``Finisher``, and pvedaemon's one ``Recovery`` know
 
 If a finisher fails, it is called again every minute, after ``retry_now``, and whenever the cluster's
 membership changes, for instance when quorum returns. A finisher never runs twice at once.
+
+**How to add an operation that a crash can interrupt**
+
+1. Record the operation before it changes anything. For a guest's volumes, use ``Unfinished.operation``
+   (``guests/operations/volumes/unfinished.py``), and you are done. Otherwise use an ``IntentLog``
+   (``core/intents.py``), or mark the guest's configuration (``MarkedGuests``).
+2. Both give you a ``Finisher``. Pass it to ``base.recovery.add`` in your feature's ``set_up``, with a
+   ``Stage`` if its order matters. The daemon then retries it, and ``qm disk leftovers`` and
+   ``qm disk cleanup`` know the operation.
+3. Add the record to ``tests/unit/server/test_interrupted_operations.py``, and the finisher to the order in
+   ``tests/unit/server/test_features.py``.
 """
 
 from __future__ import annotations

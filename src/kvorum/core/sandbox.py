@@ -8,6 +8,12 @@ runs as ``nobody``, and can't signal other processes. Killing the process that w
 
 ``sandbox_launcher`` does the work. A caller that may not mount gets only the limits. That is a user other
 than root, or root in a container without ``CAP_SYS_ADMIN``. A node's daemons need that capability anyway.
+
+**How to add a reader of guests' data or of imported files**
+
+1. Limit the input's size, and add the limit to the table in ``docs/reference/isolation.md``.
+2. Add the reader to ``tests/unit/storage/test_foreign_bytes.py``.
+3. If another program reads the data, run it in a ``Sandbox``.
 """
 
 from __future__ import annotations

@@ -2,8 +2,8 @@
 
 Both pveproxy and pvedaemon use the class ``Api``. A request for another node is forwarded to that node.
 pveproxy passes protected methods (those that need root) to pvedaemon. All other methods are called in the
-daemon's own process. There is no middleware between the request and the method: ``interface.router`` finds
-the method, and ``interface.caller`` calls it.
+daemon's own process. There is no middleware between the request and the method: ``Router`` finds the
+method, and ``Caller`` calls it.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Defines ``StorageKind``, the part of the interface that every kind of storage implements.
 
-The package ``roles`` has the other parts. To add a kind, write a subclass of the roles that apply, and list
-it in ``kinds.registry``. CONTRIBUTING.md has all steps.
+The package ``roles`` has the other parts. ``kinds/__init__.py`` says how to add a kind.
 
 The module ``model`` defines the values that a kind works with:
 

@@ -3,7 +3,7 @@
 ``Mounts`` records its own mounts, so that ``release`` leaves an administrator's mounts alone. Lookups use the
 kernel's mount table, which is readable even while a server is down.
 
-The methods of ``Mounts`` block and may hang. Call them in a thread, for example with ``storage.probe``.
+The methods of ``Mounts`` block and may hang. Call them in a thread, for example with ``host/probe.py``.
 """
 
 from __future__ import annotations

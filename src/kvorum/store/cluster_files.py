@@ -9,6 +9,28 @@ Each package lists its files in its module ``cluster_files``::
 
 ``server/cluster_files.py`` joins these lists. Renaming a node, removing a node, destroying a guest, checking
 hand edits and the node's report know no other files. To change a file, use ``store/edits.py``.
+
+**How to add a file in /etc/pve**
+
+1. Add a ``ClusterFile`` to your package's ``FILES``, as in ``ha/cluster_files.py``. Any unit test fails in
+   which Kvorum writes an undeclared file. A new package also joins ``server/cluster_files.py``.
+2. If the file names nodes or guests, give it ``rename_node``, ``remove_node`` and ``remove_guest``.
+   ``NodeOptions`` does this for nodes in a section file. A file with ``{node}`` or ``{vmid}`` in its path
+   follows that node or guest without such functions.
+3. If people edit the file, give it a ``check`` (``core/entry_checks.py``), and list its path in
+   ``server/cluster_files.py``.
+
+   - ``keys_of`` (``api/declaration/file_entries.py``) takes the keys from an API method's parameters.
+   - Name the API's lists of its entries in ``lists``, and declare their rows as ``Marked``.
+   - If other files name its entries, give it ``defines``.
+   - Read booleans with ``Section.flag``, and add options that may contain `` #`` to ``core/comments.py``.
+   - Declare keys that switch off or protect something in ``Guards``, and parse the file with it.
+
+4. To show the file in the node's report, give it a ``report``.
+5. Change the file with ``edit_file`` or ``edit_files``, and pass on the caller's ``digest``. They call your
+   function again after a conflict, so look up and check the entry inside that function.
+6. Add an example to ``tests/unit/server/test_cluster_files.py``, and a sample to ``test_mistyped_files.py``
+   beside it. Both tests fail until you do.
 """
 
 from __future__ import annotations
@@ -253,7 +275,7 @@ class ClusterFiles:
                     edit.update(path, file.remove_guest(edit.text(path), guest))
 
     def remove_user(self, edit: Edit, user: str) -> None:
-        """Remove a user from the files of other packages than ``access``."""
+        """Remove a user from the files of other packages than ``api.access``."""
         for file in self.declared:
             if file.remove_user is not None:
                 for path in _remaining(edit, file.path):

@@ -1,4 +1,16 @@
-"""Authentication and permissions: realms, tickets, tokens, privileges and the audit log."""
+"""Authenticates callers and evaluates their rights: realms, tickets, tokens, privileges and the audit log.
+
+- ``methods/`` is the API.
+- ``files/`` parses the files with users, permissions and secrets.
+- ``rights/`` decides which user has which privilege on which path.
+- ``directory/`` and ``openid/`` implement the realms for LDAP, Active Directory and OpenID Connect.
+
+A method declares its ``permission``, and asks its ``Context`` for further rights::
+
+    ctx.require(f"/storage/{storage}", "Datastore.AllocateSpace")
+
+``docs/design/access.md`` has the rules.
+"""
 
 from kvorum.api.access.authentication import Authentication, Credentials
 from kvorum.api.access.authority import AccessAuthority

@@ -1,4 +1,8 @@
-"""Declares API methods, and derives routing, validation, permission checks and OpenAPI from them."""
+"""Declares API methods, and derives routing, validation, permission checks and OpenAPI from them.
+
+``declare.py`` has ``@method`` and its types. ``router.py`` finds a request's method, and ``caller.py`` checks
+and calls it. ``api/__init__.py`` has an example, and says how to add a method.
+"""
 
 from kvorum.api.declaration.caller import NOBODY, Auditor, Caller, NoAudit, NoTasks
 from kvorum.api.declaration.declare import (

@@ -42,7 +42,7 @@ class Answer(NamedTuple):
 
 
 class TaskStarter(Protocol):
-    """Starts tasks. The package ``tasks`` implements it."""
+    """Starts tasks. The package ``api.tasks`` implements it."""
 
     def start(self, work: Work, user: str) -> str:
         """Start a task for ``user``. Returns the task's UPID at once."""
@@ -50,7 +50,7 @@ class TaskStarter(Protocol):
 
 
 class Auditor(Protocol):
-    """Records who changed what. The package ``access`` implements it."""
+    """Records who changed what. The package ``api.access`` implements it."""
 
     def note(
         self,

@@ -149,7 +149,7 @@ class Identity:
 
 
 class Authority(Protocol):
-    """Decides what a caller may do. The package ``access`` implements it."""
+    """Decides what a caller may do. The package ``api.access`` implements it."""
 
     def allowed(self, identity: Identity, path: str, privilege: str) -> bool:
         """Returns whether the ACLs give the caller the privilege on the path, directly or by inheritance."""

@@ -1,4 +1,11 @@
-"""Runs tasks: long operations with an id (UPID), a log that can be followed, and a recorded result."""
+"""Runs tasks: long operations with an id (UPID), a log that can be followed, and a recorded result.
+
+An API method with ``task=True`` only returns its ``Work``. Background work starts a task itself::
+
+    base.tasks.start(Work("vzdump", "100", run), "root@pam")
+
+A task ends with the daemon, so it must be safe to interrupt (``core/recovery.py``).
+"""
 
 from typing import TYPE_CHECKING
 

@@ -1,4 +1,6 @@
-"""Starts and stops guests.
+"""Starts, stops and watches guests.
 
-When the host boots or shuts down, this package also starts or shuts down its guests in the configured order.
+``power.py`` turns a request into a task, and ``manager.py`` carries it out. ``vm/`` and
+``container_runner.py`` have the steps that differ between the types. When the host boots or shuts down,
+``host_boot.py`` starts or shuts down the guests in their configured order.
 """

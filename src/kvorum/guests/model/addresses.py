@@ -1,4 +1,4 @@
-"""Gives the guests' cards their addresses in the networks that have DHCP (see ``network/vnets``).
+"""Gives the guests' cards their addresses in the networks that have DHCP (see ``host_network/vnets``).
 
 A card gets its address in the transaction that writes the card, so no address is given twice.
 """

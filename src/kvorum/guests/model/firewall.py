@@ -1,6 +1,6 @@
 """Moves a guest's firewall rules with the guest, and reads and writes its cards' option ``firewall``.
 
-The package ``firewall`` gives the rules their meaning.
+The package ``network.firewall`` gives the rules their meaning.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Reads the guests' networks from /etc/pve/sdn. The package ``sdn`` changes them, and sets them up.
+"""Reads the guests' networks from /etc/pve/sdn. ``network/sdn/`` changes them, and sets them up.
 
     networks = stored.applied(store)        # what is in force
     vnet = networks.vnets.get(nic.bridge)

@@ -1,6 +1,6 @@
 """The API methods that read pools and their members.
 
-The methods that change pools are in the package ``access``.
+The methods that change pools are in the package ``api.access``.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Lists the supported kinds of storage, by their names in storage.cfg.
 
-Each class describes its own capabilities, settings and types of content. To add a kind, add its class to
-``KINDS``. "How to add" in CONTRIBUTING.md lists all steps.
+Each class describes its own capabilities, settings and types of content. The package's docstring says how to
+add a kind.
 """
 
 from __future__ import annotations

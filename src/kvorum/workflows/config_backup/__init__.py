@@ -5,6 +5,6 @@
     new# pvecm settings restore FILE           # ``restoring`` reads and copies; ``adoption`` edits the store
     new# pvecm settings release                # ends the pause
 
-The archive and the plan are those of ``moving``. What has not come back yet waits in the store (``record``),
-so a second run needs no archive.
+The archive and the plan are those of ``workflows/pve_import/``. What has not come back yet waits in the
+store (``record``), so a second run needs no archive.
 """

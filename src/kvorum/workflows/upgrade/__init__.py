@@ -3,7 +3,7 @@
 pvedaemon migrates at its start, and after a restore of the cluster's settings::
 
     upgrade = Upgrade.begin(store, paths.state)    # migrates this node's own files
-    services = build_services(upgrade.store)
+    base = api.set_up(upgrade.store, ...)          # the features get this view of the store
     async with upgrade.running():                  # migrates the store, as soon as the node has quorum
         ...
 

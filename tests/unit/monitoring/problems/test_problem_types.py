@@ -97,7 +97,9 @@ def test_a_remedy_with_a_command_for_a_guest_or_the_api_has_one_for_the_page() -
 
 def test_each_problem_is_wholly_german() -> None:
     texts, everything = german("deProblems.ts", "problemTexts"), "".join(sources().values())
-    assert TYPES.keys() == {key for key in texts if "/" not in key}
+    assert TYPES.keys() == {key for key in texts if "/" not in key}, (
+        'each code needs "code": "Message.|Remedy." in problemTexts of ui/src/i18n/deProblems.ts'
+    )
     for key, text in texts.items():
         code, _, cause = key.partition("/")
         declared = TYPES[code]

@@ -1,12 +1,26 @@
-"""The devices of a guest. Each kind has one module, which owns the device's life cycle::
+"""Implements the devices of a VM. Each kind has one module, which owns the device's life cycle::
 
     for device in devices_of(config):
         device.needs()                  # for rights, migration and HA
         await device.acquire(launch)    # before QEMU starts
     await device_for(key, value).plug(plugging, before, after)
 
-To add a kind, write a subclass of ``Device`` and enter it in ``KINDS``.
-Its needs go into ``guests/vm/device_needs.py``.
+**How to add a kind of device**
+
+1. Parse its setting in ``guests/model/vm_config/``, and enter it in ``options.py`` and ``meanings.py`` there.
+2. Write a subclass of ``Device`` here, and add it to ``KINDS``. ``virtiofs.py`` is a short example.
+
+   - ``guests/vm/device_needs.py`` tells rights, migration, HA and snapshots about the device. Don't name your
+     setting in their code.
+   - ``acquire`` opens the host's side. Pass descriptors with ``launch.inherit``, and add QEMU's arguments to
+     ``launch.extras``. Raise ``Unavailable`` if this node lacks something.
+   - Give the device a fixed address in ``guests/vm/machine/layout.py``.
+   - If the device takes something that does not end with QEMU, give it back in ``QemuStarter.release``.
+   - For hot-plug, implement ``apply_mode``, ``plug`` and ``remove_backend``.
+
+3. If the device reaches outside the VM, add it to ``backup/restore_test/isolation.py``.
+4. Run ``make generate``. Test the device against a fake sysfs (``tests/shared/fake_hardware.py``), and on a
+   real kernel (``tests/soak/hardware/test_passthrough.py``).
 """
 
 from __future__ import annotations
