@@ -1,4 +1,4 @@
-"""Configures all tests. A test's folder says its tier (see CONTRIBUTING.md)."""
+"""Configures all tests. A test's folder says its tier (see docs/design/testing.md)."""
 
 import asyncio
 import datetime

@@ -1,4 +1,4 @@
-"""Tests features that only some hosts support (see CONTRIBUTING.md).
+"""Tests features that only some hosts support (see docs/design/lab.md).
 
 On other hosts, the tests are skipped.
 """
