@@ -10,9 +10,7 @@ import sys
 from importlib.machinery import SourceFileLoader
 from types import CodeType
 
-LEAN = re.compile(
-    r"/site-packages/(aiohttp|attr|dbus_fast|kvorum(?!/lab/|/cli/)|psutil|pydantic|qemu|typing_)"
-)
+LEAN = re.compile(r"/site-packages/(aiohttp|attr|dbus_fast|kvorum(?!/cli/)|psutil|pydantic|qemu|typing_)")
 """The commands take their help texts from docstrings, and so may other libraries."""
 
 

@@ -13,7 +13,6 @@ from kvorum.cluster.qdevice import vote
 from kvorum.core import loading
 from kvorum.core.problems import FindProblems
 from kvorum.core.reconciler import TICK_S, Reconciler, Source, running
-from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.model.gate import Participants, Turn
 from kvorum.ha import problems
 from kvorum.ha.closing import Closing
@@ -39,11 +38,16 @@ from kvorum.notifications.conditions import Conditions
 from kvorum.store import Severity
 
 
-def set_up(base: Base, replicate: Callable[[str, Callable[[str], None]], Awaitable[object]]) -> None:
+def set_up(
+    base: Base,
+    *,
+    runs_here: Callable[[int], bool],
+    replicate: Callable[[str, Callable[[str], None]], Awaitable[object]],
+) -> None:
     """Create what other features need from HA. ``replicate`` runs a job, before this node goes off."""
     store = base.store
     followers = base.add(Followers, Followers())
-    managed = ManagedGuests(store, followers, lambda vmid: vmid in base.get(GuestManager).running_here())
+    managed = ManagedGuests(store, followers, runs_here)
     base.add(ManagedGuests, managed)
     base.add(Fencing, managed)
     closing = base.add(Closing, Closing(store))
@@ -59,7 +63,7 @@ def set_up(base: Base, replicate: Callable[[str, Callable[[str], None]], Awaitab
     base.run("failures of nodes", running(shutdown.reconciler, history.watcher, history.writer))
 
 
-def set_up_agent(base: Base, guests: Guests, pausable: Pausable) -> None:
+def set_up_agent(base: Base, guests: Guests, pausable: Pausable, runs: Callable[[int], bool]) -> None:
     """Create the agent, which is idle unless pve-ha-lrm runs. The arguments act on guests for it."""
     store, history = base.store, base.get(FailureHistory)
 
@@ -74,14 +78,14 @@ def set_up_agent(base: Base, guests: Guests, pausable: Pausable) -> None:
 
     gaps = GapWatch(store, base.get(Prospects), base.warn)
     base.services.observers.append(gaps)
-    _add_checks(base)
+    _add_checks(base, runs)
     ha_notices.register(base.get(Conditions), store)
     outage_notices.register(base.get(Conditions), store)
     base.run("ha", together(running(agent.reconciler, gaps.reconciler), _failover_loaded(base)))
 
 
-def _add_checks(base: Base) -> None:
-    store, checks, manager = base.store, base.checks, base.get(GuestManager)
+def _add_checks(base: Base, runs: Callable[[int], bool]) -> None:
+    store, checks = base.store, base.checks
     listening = store.on_published(LISTENING)
 
     def is_used() -> bool:
@@ -89,9 +93,6 @@ def _add_checks(base: Base) -> None:
 
     def at_each_tick(name: str, find: FindProblems, *on: Source) -> None:
         checks.add(name, find, on=[store.on_files(RESOURCES), listening, *on], every_s=TICK_S, while_=is_used)
-
-    def runs(vmid: int) -> bool:
-        return manager.running(vmid) is not None
 
     of_guests = partial(problems.guest_problems, store, Gaps(store, base.get(Prospects)))
     at_each_tick("ha-guests", of_guests, store.on_published(vote.KEY), store.on_files("corosync.conf"))

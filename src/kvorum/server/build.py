@@ -125,7 +125,11 @@ def _set_up_foundation(base: Base, machine: Machine, begun: upgrade.Upgrade) -> 
     storage.set_up(base)
     upgrade.set_up(base, begun)
     notifications.set_up(base)
-    ha.set_up(base, replicate=lambda job, log: base.get(Runner).run(job, log))
+    ha.set_up(
+        base,
+        runs_here=lambda vmid: vmid in base.get(GuestManager).running_here(),
+        replicate=lambda job, log: base.get(Runner).run(job, log),
+    )
     outside = guests.Outside(
         resources=machine.resources,
         facts=machine.facts,
@@ -218,4 +222,6 @@ def _set_up_ha_agent(base: Base) -> None:
         base.get(DiskFailures),
     )
     pausable = PausableGuests(manager, base.get(ContainerVolumes), base.paths)
-    ha.set_up_agent(base, base.add(NodeGuests, node_guests), pausable)
+    ha.set_up_agent(
+        base, base.add(NodeGuests, node_guests), pausable, runs=lambda vmid: manager.running(vmid) is not None
+    )

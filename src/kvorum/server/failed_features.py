@@ -10,12 +10,27 @@ from typing import NoReturn
 
 from kvorum.api.wiring import Base, Part
 from kvorum.core.errors import KvorumError
+from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
 from kvorum.guests.model.gate import Kind, Operation, Participant, Participants, Turn
 from kvorum.storage.claims import Claimant, Claimants, Holder
 
 log = logging.getLogger(__name__)
 
 _REMEDY = "run 'systemctl restart pvedaemon'"
+
+FEATURE_FAILED = ProblemType(
+    "feature-failed",
+    Severity.ERROR,
+    values="node feature",
+    message="The feature '{feature}' could not start on node {node}, so it does no work there.",
+    remedy="Look for the cause with 'journalctl -u pvedaemon' on {node}, then run 'systemctl restart "
+    "pvedaemon'.",
+    page_remedy="Look for the cause in the node's journal, then restart its service pvedaemon.",
+    view=View(node="journal"),
+    traits=Trait.HINDERS_FAILOVER,
+    manual="troubleshooting.md",
+    note="If the feature guards guests, as replication and the firewall do, they can only be stopped.",
+)
 
 
 @contextmanager
@@ -55,10 +70,10 @@ async def _tolerated(base: Base, name: str, part: Part) -> AsyncIterator[None]:
 def _report(base: Base, name: str, error: Exception) -> None:
     log.error("the feature '%s' could not start", name, exc_info=error)
 
-    async def fail() -> NoReturn:
-        raise KvorumError(f"this feature could not start; {_REMEDY}")
+    async def find() -> list[Problem]:
+        return [FEATURE_FAILED.at(Object.node(base.store.node), node=base.store.node, feature=name)]
 
-    base.checks.add(f"start-{name.replace(' ', '-')}", fail)
+    base.checks.add(f"start-{name.replace(' ', '-')}", find)
 
 
 class _Refusal(Participant, Claimant):

@@ -124,14 +124,14 @@ def test_the_daemon_calls_each_set_up() -> None:
 
 
 async def started(root: Path, store: MemoryStore) -> tuple[build.Daemon, set[str]]:
-    """Runs a daemon until its checks have answered. Returns it, and the names of its failed checks."""
+    """Runs a daemon until its checks have answered. Returns it, and the features that have failed."""
     await store.write("storage.cfg", f"dir: local\n\tpath {root}/vz\n")
     await store.write("nodes/n1/qemu-server/100.conf", "memory: 32\n")
     daemon = daemon_in(root, store)
     daemon.parts.pop("cluster", None)  # it would look at this machine's Corosync
     async with daemon.running():
         problems = report.decode("n1", await daemon.services.get(Runner).fresh_report())
-    return daemon, {each.values["check"] for each in problems if each.code == "check-failed"}
+    return daemon, {each.values.get("feature", each.code) for each in problems if "failed" in each.code}
 
 
 @pytest.mark.parametrize(("name", "guards", "call"), FEATURES, ids=[each[0] for each in FEATURES])
@@ -140,7 +140,7 @@ async def test_a_failed_set_up_is_a_problem_and_only_a_missing_guard_holds_the_g
 ) -> None:
     monkeypatch.setattr(f"kvorum.server.build.{call}", Mock(side_effect=OSError("too many open files")))
     daemon, failed = await started(tmp_path, MemoryStore("n1"))
-    assert f"start-{name.replace(' ', '-')}" in failed
+    assert name in failed and "check-failed" not in failed
     gate, claimants = daemon.services.get(GuestManager).gate, daemon.services.get(Claimants)
     gate.check(Operation(Kind.STOP, 100, Origin.USER))
     # HA's agent needs migrations, so it fails with them.
@@ -162,7 +162,7 @@ async def test_work_that_cannot_start_is_a_problem_and_the_rest_runs(
         yield
 
     monkeypatch.setattr("kvorum.monitoring.metrics.exporter.Exporter.running", failing)
-    assert (await started(tmp_path, MemoryStore("n1")))[1] == {"start-metrics"}
+    assert (await started(tmp_path, MemoryStore("n1")))[1] == {"metrics"}
 
 
 async def test_unused_features_start_no_program_and_store_nothing(

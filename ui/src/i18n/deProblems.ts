@@ -477,6 +477,8 @@ export const deProblems: Shape<typeof enProblems> = {
       "{guest} kann nicht starten: Sie hat eine SPICE-Anzeige, aber QEMU auf {node} fehlt SPICE.|Führen Sie dort „apt install {packages}“ und „systemctl restart pvedaemon“ aus, oder stellen Sie die Anzeige der VM auf Standard-VGA um.",
     "check-failed":
       "Die Prüfung „{check}“ ist auf {node} fehlgeschlagen, daher kann diese Liste unvollständig sein.|Suchen Sie die Ursache dort mit „journalctl -u pvedaemon“.",
+    "feature-failed":
+      "Die Funktion „{feature}“ konnte auf {node} nicht starten und arbeitet dort nicht.|Suchen Sie die Ursache im Journal des Knotens, und starten Sie dann seinen Dienst pvedaemon neu.",
     "report-too-long":
       "Knoten {node} hat mehr Probleme, als er melden kann. Nicht aufgeführt: {count}.|Beheben Sie die aufgeführten Probleme des Knotens. Danach erscheinen die übrigen.",
     "guest-storage-unusable":

@@ -30,7 +30,7 @@ class Timing:
     qdevice: float = 3.6
     """How long a node may take to notice that the QDevice has given its vote to another partition.
 
-    In a simulated cluster (``ha.simulate``), a partition that receives the vote waits this long before it
+    In a simulated cluster (``ha_simulator``), a partition that receives the vote waits this long before it
     counts the vote. A real cluster computes its waiting time from corosync.conf instead.
     """
 

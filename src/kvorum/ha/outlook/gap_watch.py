@@ -35,7 +35,7 @@ MAX_WARNINGS = 20
 
 
 class GapWatch:
-    """Implements ``interface.Observer``, and writes the gaps of this node and its guests to the log."""
+    """Implements the API's ``Observer``, and writes the gaps of this node and its guests to the log."""
 
     def __init__(self, store: Store, prospects: Prospects, warn: Callable[[str], None]) -> None:
         """``warn`` writes a warning to the cluster's log."""

@@ -22,7 +22,7 @@ MAX_ENTRIES = 1000
 
 _UNREACHABLE = frozenset({"node-offline", "node-away", "read-only", "store-down"})
 """The codes which say that a node's guests can't be managed."""
-_INCOMPLETE = frozenset({"node-silent", "check-failed", "check-hangs", "report-too-long"})
+_INCOMPLETE = frozenset({"node-silent", "check-failed", "check-hangs", "feature-failed", "report-too-long"})
 """The codes which say that a node may have further problems."""
 _NO_STORAGE = "storage-config-invalid"
 """The code which says that storage.cfg defines no storage. Its message can quote the file."""

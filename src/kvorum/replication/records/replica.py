@@ -77,7 +77,7 @@ class Point(msgspec.Struct, frozen=True, kw_only=True):
     sent_bytes: int = msgspec.field(default=0, name="sent")
     """The number of bytes that the source sent to bring the replica from the previous point to this one."""
     ids: Mapping[str, str] = {}
-    """The id of each original disk (``guests.disk_ids``), by key. The oldest restore points have none."""
+    """The id of each original disk (``disk_ids``), by key. The oldest restore points have none."""
     extra: bool = False
     """Whether a stop or a change of the guest caused this point. It lasts only until the next point."""
     stamps: Mapping[str, Stamp] = {}

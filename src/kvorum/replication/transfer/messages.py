@@ -22,7 +22,7 @@ class Disk(msgspec.Struct, frozen=True, kw_only=True):
     storage: str
     """The disk's storage on the source."""
     id: str = ""
-    """The disk's id (``guests.disk_ids``). It is empty while a node knows no ids."""
+    """The disk's id (``guests.model.disk_ids``). It is empty while a node knows no ids."""
     stamp: Stamp | None = None
     compares: bool = False
     """Whether the source has no dirty bitmap for the disk, so that it relies on nothing in the volume."""

@@ -1,4 +1,4 @@
-"""Tests the gate's rules for quorum, locks and readers. ``together/test_operations.py`` has the features."""
+"""Tests the gate's rules for quorum, locks and readers. ``tables/test_operations.py`` has the features."""
 
 from __future__ import annotations
 
