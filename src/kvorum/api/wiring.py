@@ -45,8 +45,10 @@ class Phase(IntEnum):
     """The other work knows only today's forms of the store's files."""
     FOUNDATION = auto()
     """Tasks and storages, and the daemon's connection to the running guests."""
-    NETWORK = auto()
-    """The firewall must know the running guests, and must be in force before a finisher starts another."""
+    FIREWALL = auto()
+    """It must learn the running guests at once. Until then, a guest that starts would remove their rules."""
+    NETWORKS = auto()
+    """The guests' networks. Their set-up may take seconds, so the firewall does not wait for it."""
     RECOVERY = auto()
     """Interrupted operations are finished before any feature begins a new one."""
     FEATURES = auto()

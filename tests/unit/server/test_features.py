@@ -110,7 +110,8 @@ async def test_participants_claimants_and_finishers_have_their_order(tmp_path: P
 
 async def test_the_firewall_is_in_force_after_the_attach_and_before_any_start(tmp_path: Path) -> None:
     names = list(daemon_in(tmp_path, MemoryStore("n1")).parts)
-    order = ["upgrade", "tasks", "storage", "attach", "firewall", "end of tasks", "recovery", "guests", "ha"]
+    order = ["upgrade", "tasks", "storage", "attach", "firewall", "networks"]
+    order += ["end of tasks", "recovery", "guests", "ha"]
     assert [name for name in names if name in order] == order and names[-1] == "problems"
 
 

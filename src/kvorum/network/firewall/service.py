@@ -36,4 +36,4 @@ def set_up(base: Base) -> None:
 
     upkeep = Upkeep(store, base.warn, partial(checks.run_soon, CONSENT_CHECK))
     checks.add(CONSENT_CHECK, upkeep.problems)
-    base.run("firewall", together(loader.running(), upkeep.running()), Phase.NETWORK)
+    base.run("firewall", together(loader.running(), upkeep.running()), Phase.FIREWALL)

@@ -39,7 +39,7 @@ def set_up(base: Base) -> None:
             every_s=tunnel_check.EVERY_S,
             while_=lambda: stored.applied(store).vnets,
         )
-    base.run("networks", together(loader.running(), follower.running()), Phase.NETWORK)
+    base.run("networks", together(loader.running(), follower.running()), Phase.NETWORKS)
 
 
 class _Cards:
