@@ -8,10 +8,11 @@ from contextlib import AsyncExitStack, asynccontextmanager, contextmanager
 from dataclasses import replace
 from typing import NoReturn
 
+from kvorum.api.declaration import TaskLog
 from kvorum.api.wiring import Base, Part
 from kvorum.core.errors import KvorumError
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, Trait, View
-from kvorum.guests.model.gate import Kind, Operation, Participant, Participants, Turn
+from kvorum.guests.model.gate import Kind, Operation, Origin, Participant, Participants, Turn
 from kvorum.storage.claims import Claimant, Claimants, Holder
 
 log = logging.getLogger(__name__)
@@ -85,6 +86,17 @@ class _Refusal(Participant, Claimant):
         self._reason = f"the feature '{name}' could not start on node '{node}', and guests need it; {_REMEDY}"
 
     def check(self, operation: Operation) -> None:
+        # HA takes a refusal of ``check`` as final, and would try no other node. So its start fails later.
+        if (operation.kind, operation.origin) != (Kind.START, Origin.HA):
+            self._admit_only_stops(operation)
+
+    async def before_start(self, operation: Operation, log: TaskLog) -> None:
+        self._admit_only_stops(operation)
+
+    async def prepare(self, operation: Operation) -> None:
+        self._admit_only_stops(operation)
+
+    def _admit_only_stops(self, operation: Operation) -> None:
         if operation.kind not in (Kind.STOP, Kind.SHUTDOWN):
             raise KvorumError(self._reason)
 

@@ -12,9 +12,10 @@ from driven_clock import settle
 from fresh_process import modules_after, pvedaemon_modules
 from memory_store import MemoryStore
 
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import Failure, KvorumError
 from kvorum.core.reconciler import until
 from kvorum.core.recovery import Recovery
+from kvorum.guests.lifecycle import power
 from kvorum.guests.lifecycle.manager import GuestManager
 from kvorum.guests.model.gate import Kind, Operation, Origin, Participants
 from kvorum.monitoring.problems import report
@@ -152,6 +153,20 @@ async def test_a_failed_set_up_is_a_problem_and_only_a_missing_guard_holds_the_g
             [await each.claims(()) for each in claimants]
     else:
         gate.check(Operation(Kind.START, 100, Origin.USER))
+
+
+async def test_ha_may_try_another_node_for_a_guest_that_a_missing_guard_holds(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(build.firewall, "set_up", Mock(side_effect=OSError("too many open files")))
+    daemon, _ = await started(tmp_path, MemoryStore("n1"))
+    manager, start = daemon.services.get(GuestManager), Operation(Kind.START, 100, Origin.HA)
+    with pytest.raises(KvorumError, match="could not start on node 'n1'") as refusal:
+        await power.submit(manager, start).run(Mock())
+    assert refusal.value.failure is Failure.NOT_HERE
+    with pytest.raises(KvorumError, match="could not start on node 'n1'"):
+        async with manager.gate.hold(start):
+            pass
 
 
 async def test_work_that_cannot_start_is_a_problem_and_the_rest_runs(
