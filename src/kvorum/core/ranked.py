@@ -22,7 +22,8 @@ class Ranked(Sequence[T], Generic[R, T]):
         """Put items behind all others whose rank is not higher."""
         place = bisect.bisect_right(self._ranks, rank)
         self._ranks[place:place] = [rank] * len(items)
-        self._items[place:place] = items
+        # A new list, because a loop over the old one may be waiting, and would meet an item twice.
+        self._items = [*self._items[:place], *items, *self._items[place:]]
 
     @overload
     def __getitem__(self, index: int) -> T: ...

@@ -38,43 +38,43 @@ FEATURE_FAILED = ProblemType(
 def feature(base: Base, name: str, *, guards_guests: bool = False) -> Iterator[None]:
     """Surrounds a feature's set-up. If that or its background work can't start, the node gets a problem.
 
-    A feature ``guards_guests`` if guests could lose data or run unfiltered without its say. If its set-up
-    fails, guests can only be stopped, and no disk can be removed.
+    A feature ``guards_guests`` if guests could lose data or run unfiltered without its say. If it can't
+    start, guests can only be stopped, and no disk can be removed.
     """
     known = len(base.background)
     try:
         yield
     except Exception as error:
         del base.background[known:]  # this work may need what the set-up has not created
-        _report(base, name, error)
-        if guards_guests:
-            refusal = _Refusal(name, base.store.node)
-            base.get(Participants).add(Turn.NODE, refusal)
-            base.get(Claimants).add(Holder.CONFIGURATION, refusal)
+        _note_failure(base, name, error, guards_guests)
     else:
         added = base.background[known:]
         base.background[known:] = [
-            replace(each, part=_tolerated(base, each.name, each.part)) for each in added
+            replace(each, part=_tolerated(base, each.name, each.part, guards_guests)) for each in added
         ]
 
 
 @asynccontextmanager
-async def _tolerated(base: Base, name: str, part: Part) -> AsyncIterator[None]:
+async def _tolerated(base: Base, name: str, part: Part, guards_guests: bool) -> AsyncIterator[None]:
     async with AsyncExitStack() as stack:
         try:
             await stack.enter_async_context(part)
         except Exception as error:
-            _report(base, name, error)
+            _note_failure(base, name, error, guards_guests)
         yield
 
 
-def _report(base: Base, name: str, error: Exception) -> None:
+def _note_failure(base: Base, name: str, error: Exception, guards_guests: bool) -> None:
     log.error("the feature '%s' could not start", name, exc_info=error)
 
     async def find() -> list[Problem]:
         return [FEATURE_FAILED.at(Object.node(base.store.node), node=base.store.node, feature=name)]
 
     base.checks.add(f"start-{name.replace(' ', '-')}", find)
+    if guards_guests:
+        refusal = _Refusal(name, base.store.node)
+        base.get(Participants).add(Turn.NODE, refusal)
+        base.get(Claimants).add(Holder.CONFIGURATION, refusal)
 
 
 class _Refusal(Participant, Claimant):

@@ -169,16 +169,30 @@ async def test_ha_may_try_another_node_for_a_guest_that_a_missing_guard_holds(
             pass
 
 
+@asynccontextmanager
+async def failing_work(self):
+    raise OSError("too many open files")
+    yield
+
+
 async def test_work_that_cannot_start_is_a_problem_and_the_rest_runs(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    @asynccontextmanager
-    async def failing(self):
-        raise OSError("too many open files")
-        yield
+    monkeypatch.setattr("kvorum.monitoring.metrics.exporter.Exporter.running", failing_work)
+    daemon, failed = await started(tmp_path, MemoryStore("n1"))
+    assert failed == {"metrics"}
+    daemon.services.get(GuestManager).gate.check(Operation(Kind.START, 100, Origin.USER))
 
-    monkeypatch.setattr("kvorum.monitoring.metrics.exporter.Exporter.running", failing)
-    assert (await started(tmp_path, MemoryStore("n1")))[1] == {"metrics"}
+
+async def test_a_guard_whose_work_cannot_start_holds_the_guests(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """This firewall does not know the running guests. The next start would remove their rules."""
+    monkeypatch.setattr("kvorum.network.firewall.loader.Loader.running", failing_work)
+    daemon, failed = await started(tmp_path, MemoryStore("n1"))
+    assert failed == {"firewall"}
+    with pytest.raises(KvorumError, match="'firewall' could not start on node 'n1'"):
+        daemon.services.get(GuestManager).gate.check(Operation(Kind.START, 100, Origin.USER))
 
 
 async def test_unused_features_start_no_program_and_store_nothing(
