@@ -55,6 +55,7 @@ def main() -> None:
     found, figures = {}, {}
     if options.only != "cluster":
         argv = [PYTHON, "-", *map(str, (options.storage, options.rounds, options.idle, options.seconds))]
+        argv += [templates.BUSYBOX, templates.DEBIAN]
         done = lab.exec(options.node, argv, timeout_s=TIMEOUT_S, input=SCRIPT.read_text(), check=True)
         found = json.loads(done.stdout)
         figures["idle"] = {"containers": options.idle, **found.pop("idle")}

@@ -31,7 +31,7 @@ from kvorum.core.background import cancelled_on_exit
 from kvorum.core.guest_types import GuestType
 from kvorum.core.memo import TextMemo
 from kvorum.guests.model.config.document import Document
-from kvorum.guests.operations.snapshots.requests import MAX_LINES, MAX_SNAPSHOTS
+from kvorum.guests.operations.snapshots.undo import MAX_LINES, MAX_SNAPSHOTS
 from kvorum.store.tree import MAX_FILE_BYTES
 
 sys.path[:0] = [str(Path(__file__).parents[1] / folder) for folder in ("tests/shared", "packaging")]

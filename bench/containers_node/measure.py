@@ -14,10 +14,11 @@ from pathlib import Path
 from kvorum.cli.client import Client
 from kvorum.cli.follow import follow
 from kvorum.core.paths import node_paths
-from kvorum.devtools.lab.templates import BUSYBOX, DEBIAN
 from kvorum.guests.container.lxc import host
 from kvorum.guests.model.container_config import DEFAULT_ID_MAP
 
+BUSYBOX, DEBIAN = sys.argv[5:7]
+"""The names of the lab's templates. A node's package lacks the lab."""
 FIRST = 9600
 CACHE = Path("/var/lib/vz/template/cache")
 DAEMONS = ("pvedaemon", "pveproxy", "pve-cluster")
