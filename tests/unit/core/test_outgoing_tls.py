@@ -13,7 +13,7 @@ import kvorum
 from kvorum.cluster.keys import certificates
 from kvorum.core import outgoing_tls
 
-BETWEEN_NODES = ("cluster/", "server/", "lab/", "cli/")
+BETWEEN_NODES = ("cluster/", "server/", "devtools/lab/", "cli/")
 """These packages connect only to nodes, and trust only the cluster's certificates."""
 
 

@@ -132,7 +132,7 @@ class Sweeper:
 
 
 def _drop_empty_files(edit: Edit) -> None:
-    """Even an empty file would make each later daemon load its feature."""
+    """Even an empty replication.cfg counts as a use of replication, whose checks then run at each tick."""
     for path in (jobs.FILE, overdue.FILE):
         if edit.text(path).strip() in ("", "{}"):
             edit.delete(path)

@@ -92,7 +92,7 @@ class Turn(IntEnum):
     HA = auto()
     """HA decides where its guests run, and waits for a lease, before anything changes their copies."""
     JOBS = auto()
-    """Work that only follows operations, or gives way to them. It depends on no other participant."""
+    """Work that follows operations or gives way to them, and the wait for the others' newer settings."""
     PRIMARY = auto()
     """Makes sure that this node has the guest's newest disks, and withdraws the marks of its replicas."""
     FAILED_DISKS = auto()
