@@ -46,7 +46,8 @@ themselves are in their features' packages. A whole method looks like this::
 7. A long-running method has ``task=True`` and ``protected=True``, and returns a ``Work`` after its checks.
    Mark the details and the result in its log (``core/task_lines.py``), because a terminal shows every other
    line.
-8. Run ``make generate``. The daemons find a method only in the generated ``declaration/routes.txt``.
+8. Run ``make generate``. The daemons and the tests find a method only in the generated
+   ``declaration/routes.txt``. Until then, a call fails with "not implemented".
 9. Test it in its package's folder of ``tests/unit/``. ``tests/shared/built.py`` builds a node's services::
 
        from built import services_in
@@ -58,6 +59,8 @@ themselves are in their features' packages. A whole method looks like this::
            caller = services_in(tmp_path, MemoryStore("n1")).get(Caller)
            match = Router.generated().match("GET", "/kvorum/nodes/n1/uptime")
            assert (await caller.call(match, Identity("root@pam"), ()))["seconds"] > 0
+
+   The last argument of ``call`` has the parameters outside the path, as pairs of texts: ``[("force", "1")]``.
 
 Some methods must also join a table. A test fails until they do, or until that test has a reason why not:
 

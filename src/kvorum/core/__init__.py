@@ -17,6 +17,8 @@ Most features use it for their background work::
   with ``until``, and tell other nodes with ``store.keep_published``.
 - A call of a program: use ``programs.py``, which has the deadline, the limit on output and the kill. Never
   store ``sys.executable`` in a file, because each release runs from its own folder.
+- A file on the node's own disk: put it below ``base.paths`` (``paths.py``). Write it with ``durable.py``,
+  which also creates a missing folder.
 - An entry in the list of problems: ``problems.py``.
 - A code for an error: ``error_codes.py``.
 - An operation that a crash can interrupt: ``recovery.py``.

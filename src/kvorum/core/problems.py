@@ -44,8 +44,9 @@ The package ``kvorum.monitoring.problems`` publishes the results, and answers ``
    as ``reason``. Clients get it as a nested code. Never take a finished sentence apart.
 4. Register the check in its feature's ``service.py``, with ``base.checks.add``. A check that belongs to no
    feature goes into ``monitoring/problems/checks/``, and into ``add_checks`` in
-   ``monitoring/problems/service.py``. If every node can derive the problem from the store, add a function to
-   ``monitoring/problems/cluster.py`` instead.
+   ``monitoring/problems/service.py``. If it needs ``base.paths``, add it in ``set_up_own_checks`` there. No
+   test notices a check that you forget to register. If every node can derive the problem from the store, add
+   a function to ``monitoring/problems/cluster.py`` instead.
 5. Run ``make generate``. It writes the page's English, its links, and ``docs/reference/problems.md``.
 6. Add ``"code": "Message.|Remedy."`` in German to ``problemTexts`` in ``ui/src/i18n/deProblems.ts``, and a
    reason to ``problemReasons``. The German never quotes ``{reason}``: the page adds the nested code's German.
@@ -212,7 +213,7 @@ class ProblemType:
     """The exceptions, by the value ``cause``. The key ``job`` is for an entry that has that value."""
     traits: Trait = Trait.NONE
     manual: str
-    """The page of the manual, under whose title the reference lists the code."""
+    """A page's path below ``docs/``, such as ``network.md``. The reference lists the code under its title."""
     note: str = ""
     """What the reference adds, such as a limit that the message does not name."""
 

@@ -38,7 +38,13 @@ with ``api.py``. ``serve.py`` runs them and the store in one process (``kvorum s
 
 5. Run ``tests/unit/server/test_features.py``. It pins these orders, so enter each new participant, claimant
    and finisher there.
+6. Test the feature in its folder of ``tests/unit/``. ``tests/shared/built.py`` builds a daemon, and starts
+   nothing. Start your background work by the name that you gave to ``base.run``::
 
-The generator finds a feature's ``methods`` by itself. List its ``cluster_files`` in ``cluster_files.py``, and
-its ``dependents`` in ``dependents.py``.
+       daemon = daemon_in(tmp_path, MemoryStore("n1"))
+       async with daemon.parts["metrics"]:
+           ...  # change the store, and wait for the effect with ``until`` (core/reconciler.py)
+
+``make generate`` finds a feature's ``methods`` by itself. If the feature has a module ``cluster_files`` or
+``dependents``, list it in ``server/cluster_files.py`` or ``server/dependents.py``.
 """

@@ -29,8 +29,8 @@ hand edits and the node's report know no other files. To change a file, use ``st
 4. To show the file in the node's report, give it a ``report``.
 5. Change the file with ``edit_file`` or ``edit_files``, and pass on the caller's ``digest``. They call your
    function again after a conflict, so look up and check the entry inside that function.
-6. Add an example to ``tests/unit/server/test_cluster_files.py``, and a sample to ``test_mistyped_files.py``
-   beside it. Both tests fail until you do.
+6. Run ``tests/unit/server/test_cluster_files.py``, and ``test_mistyped_files.py`` beside it. They fail if
+   they need an example or a sample of the file, and say where it belongs.
 """
 
 from __future__ import annotations
