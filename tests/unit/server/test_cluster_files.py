@@ -160,7 +160,9 @@ def test_every_declared_file_has_an_example_or_names_nobody() -> None:
     paths = [file.path for file in CLUSTER_FILES.declared]
     assert len(set(paths)) == len(paths), "a file is declared twice"
     in_path = {file.path for file in CLUSTER_FILES.declared if follows_its_path(file)}
-    assert set(paths) == {*EXAMPLES, *NAME_NOBODY.split(), *RECORDS, *in_path}
+    assert set(paths) == {*EXAMPLES, *NAME_NOBODY.split(), *RECORDS, *in_path}, (
+        "add the file to EXAMPLES in this module, or to NAME_NOBODY if it names no node and no guest"
+    )
 
 
 async def test_no_file_names_a_node_after_it_was_renamed_and_removed(tmp_path: Path) -> None:

@@ -323,11 +323,15 @@ def meaning(template: str, store: Store, text: str) -> object:
 
 def test_every_declared_file_has_a_sample_or_is_not_edited_by_hand() -> None:
     unchecked = {file.path for file in CLUSTER_FILES.declared if file.check is None}
-    assert {file.path for file in CLUSTER_FILES.declared} - unchecked == {*SAMPLES, TEMPLATES}
+    assert {file.path for file in CLUSTER_FILES.declared} - unchecked == {*SAMPLES, TEMPLATES}, (
+        "each file with a check needs an entry in SAMPLES in this module"
+    )
     assert set(SAMPLES) == {*MEANINGS, *ALWAYS_REPORTED}
     # Below these folders, files without a check are keys, secrets and the nodes' own records.
     unchecked = {path for path in unchecked if not path.startswith(("priv/", "nodes/{node}/"))}
-    assert unchecked <= set(NOT_CHECKED.split()), "give the file a check, or say here that nobody edits it"
+    assert unchecked <= set(NOT_CHECKED.split()), (
+        "give the file a check; if nobody edits it, add it to NOT_CHECKED"
+    )
 
 
 @pytest.mark.parametrize("template", MEANINGS)

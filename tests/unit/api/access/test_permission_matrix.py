@@ -236,9 +236,9 @@ def test_own_methods_without_a_privilege_check_are_listed() -> None:
         ("DELETE", "/kvorum/nodes/{node}/templates"),  # checks the right on the template's storage
         ("POST", "/kvorum/nodes/{node}/restore-test"),  # checks the rights to read and restore the backup
         ("GET", "/kvorum/nodes/{node}/qemu/{vmid}/spicesocket"),  # checks ticket and password
-    }
+    }, "give the method a Privilege, or list it in this test with the reason why it needs none"
 
 
 def test_changes_run_where_they_can_be_audited() -> None:
     offenders = [identifier(key) for key, m in METHODS.items() if m.verb != "GET" and not m.protected]
-    assert offenders == []
+    assert offenders == [], "give these methods protected=True, and run 'make generate'"

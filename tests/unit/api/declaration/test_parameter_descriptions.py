@@ -14,7 +14,7 @@ def test_every_parameter_of_every_method_has_a_description() -> None:
         for name, schema in method.parameters.model_json_schema().get("properties", {}).items()
         if not any(part.get("description") for part in (schema, *schema.get("anyOf", ())))
     ]
-    assert missing == []
+    assert missing == [], "give these parameters a Field(description=...), and run 'make generate'"
 
 
 def test_every_parameter_in_a_url_has_a_description_in_the_openapi_document() -> None:
