@@ -10,8 +10,8 @@ A feature's ``service.py`` has a function ``set_up``, which ``server/build.py`` 
 ``set_up`` only creates objects. A constructor gets all its collaborators as arguments. If two services need
 each other, the first one gets a ``lambda`` that calls the second one.
 
-Every node sets up every feature. So a feature that nobody uses must touch nothing on the host, and must have
-no timer: give its periods a ``while_``.
+Every node sets up every feature. So a feature that nobody uses must touch nothing on the host, and must not
+wake the daemon at each tick: give its periods a ``while_``.
 """
 
 from __future__ import annotations

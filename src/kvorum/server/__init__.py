@@ -20,7 +20,7 @@ with ``api.py``. ``serve.py`` runs them and the store in one process (``kvorum s
    docstring, a line in its package's docstring, and a layer in ``pyproject.toml``.
 2. Write ``set_up(base)`` in the folder's ``service.py``. It creates the services, and registers them, their
    checks and their background work. ``api/wiring.py`` has the rules, and ``monitoring/metrics/service.py`` is
-   a short example. An unused feature must touch nothing on the host, and must have no timer.
+   a short example. An unused feature must touch nothing on the host, and must not run at each tick.
 3. Call it in ``_set_up_features`` in ``build.py``, after the features whose services it gets. If it needs
    something from a higher package, pass that in::
 

@@ -176,7 +176,7 @@ async def test_a_disk_keeps_its_thread_while_a_copy_reads_it(qemu: Qemu) -> None
 
 def test_only_the_owner_of_the_entrances_starts_a_server_in_a_guests_qemu() -> None:
     """A migration's target is the exception. Its guest doesn't run yet, and its client is on another node."""
-    source = Path(nbd_server.__file__).parents[1]
+    source = Path(nbd_server.__file__).parents[2]
     files = (file for file in source.rglob("*.py") if '"nbd-server-start"' in file.read_text())
     found = {str(file.relative_to(source)) for file in files}
     assert found == {"guests/qemu/nbd_server.py", "guests/operations/migration/preparation.py"}

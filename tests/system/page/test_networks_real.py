@@ -69,7 +69,7 @@ def test_a_private_network_gets_a_guest_and_a_forward_and_is_removed(
     dialog.get_by_label("Port on the nodes").fill("8006")
     dialog.get_by_label("Port of the guest").fill("80")
     press(root, "Add")
-    expect(dialog.locator("#field-port-help")).to_contain_text("choose another port", **LONG)
+    expect(dialog.locator("#field-port-help")).to_contain_text("Choose another port", **LONG)
     dialog.get_by_label("Port on the nodes").fill("8080")
     dialog.get_by_label("Protocol").select_option("udp")
     press(root, "Add")

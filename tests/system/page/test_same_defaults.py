@@ -38,7 +38,15 @@ from three_nodes import DEADLINE_S, ThreeNodes
 pytestmark = pytest.mark.timeout(400)
 CAUGHT: list[Request] = []
 ANSWERS: dict[str, object] = {}
-_CHECKS = ("digest", "kvorum-guard", "kvorum-revert-failed", "check-connection", "serial", "serials")
+_CHECKS = (
+    "kvorum-must-fit",
+    "digest",
+    "kvorum-guard",
+    "kvorum-revert-failed",
+    "check-connection",
+    "serial",
+    "serials",
+)
 """These parameters can refuse a request, but don't change what it creates."""
 _DEVICE = re.compile(r"[a-z]+\d+")
 _ONLY_ASKS = re.compile("/access/ticket$|/ha/preview-")

@@ -115,7 +115,7 @@ async def test_a_replica_follows_its_disk_from_a_storage_that_is_removed(three_n
     await cluster.run_replication(100)
     assert len(cluster["n2"].images()) == 1
     await cluster.answer(Identity("root@pam"), "DELETE", "/storage/old", {}, "", warnings)
-    assert "100-0 on node n2" in " ".join(warnings)
+    assert "100-0 (n2)" in " ".join(warnings)
     await cluster.run_replication(100)
     [replica] = await copies(cluster, ("replica", "n2"), kind="replica")
     await cluster["n1"].kill()

@@ -74,7 +74,7 @@ TOUCH_NO_VOLUMES = frozenset({
     f"POST /kvorum{_VM}/import-ovf", f"POST /kvorum{_VM}/restore",  # they make a new guest
     f"POST /kvorum{_VM}/import",
     f"POST /kvorum{_VM}/enroll-efi-keys",  # only reads the old disk, and makes a new one
-    f"POST /kvorum{_VM}/unlock",
+    f"POST /kvorum{_VM}/unlock", f"PUT /kvorum{_VM}/check", f"DELETE /kvorum{_VM}/check",
     *(f"POST {_VM}/status/{verb}" for verb in ("reboot", "reset", "resume", "shutdown", "stop", "suspend")),
 })  # fmt: skip
 

@@ -716,7 +716,7 @@ def test_disks_are_renamed_in_one_place_and_the_table_has_all_its_callers() -> N
     renaming = ("volumes.rename", "renames.rename", "volumes.make_base")
     callers = {each for each in calls if each[1].endswith(renaming)}
     assert {module for module, _ in callers} == {*GIVING_AWAY, *RENAMING_NEW, *RENAMING_OWN}
-    namesakes = ("descriptors.", "copy.", "self._loader().", "self._manager.starter.card_filter.")
+    namesakes = ("descriptors.", "copy.", "rules.", "self._manager.starter.card_filter.")
     direct = {each for each in calls if each[1].endswith((".hand_over", ".make_base"))} - callers
     assert {module for module, callee in direct if not callee.startswith(namesakes)} == {"storage/volumes.py"}
 

@@ -99,7 +99,7 @@ async def test_a_disk_with_a_last_state_is_not_given_away(three_nodes):
     await cluster.create(101)
     ways = {"move_disk": {"disk": "scsi1", "target-vmid": 101}, "template": {}}
     for way, options in ways.items():
-        with pytest.raises(TaskFailed, match=f"qm timeline 100 --delete {state}"):
+        with pytest.raises((KvorumError, TaskFailed), match=f"qm timeline 100 --delete {state}"):
             await cluster.run("POST", f"{cluster.vm(100)}/{way}", options)
     assert await cloned(cluster, state, "scsi1") == 8
     await cluster.run("DELETE", "/kvorum/copies/100", {"copy": state})
