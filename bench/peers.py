@@ -21,7 +21,6 @@ from collections import defaultdict
 from collections.abc import Callable, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import TypeVar
 
 from figures import median, ratio, show
 from peers_data import MIB, Blocks, Files
@@ -34,7 +33,6 @@ from kvorum.devtools.lab.rootfs import cached_root
 SMALL_MIB = 256
 """The most data of a container, and of the disk that moves and goes back."""
 QUIET_S, QUIET_SHARE = 1.0, 0.06
-T = TypeVar("T")
 
 
 class Race:
@@ -45,7 +43,7 @@ class Race:
         self._guests = [Guest(product, kind, pair) for product, pair in pairs.items()]
         self._costs: dict[str, list[list[dict[str, float]]]] = defaultdict(list)
 
-    def _each(self, work: Callable[[Guest], T]) -> list[T]:
+    def _each[T](self, work: Callable[[Guest], T]) -> list[T]:
         with ThreadPoolExecutor() as threads:
             return list(threads.map(work, self._guests))
 

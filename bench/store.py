@@ -29,7 +29,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager, nullcontext
 from pathlib import Path
-from typing import Any, TypeAlias
+from typing import Any
 
 from figures import median, ratio, show, spread
 
@@ -37,7 +37,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.devtools.lab import Lab, plan
 from kvorum.devtools.lab.demo import DemoCluster
 
-Figures: TypeAlias = dict[str, Any]
+type Figures = dict[str, Any]
 """The JSON result of a probe (a command of ``store_node``)."""
 
 NODES = 3

@@ -89,9 +89,9 @@ def _close_late_connections():
     """asyncio leaks a connection that it has accepted in the turn before its server closes."""
     accept = asyncio.SelectorEventLoop._accept_connection2
 
-    async def accept_or_close(loop, factory, connection, extra, tls=None, server=None, *more):
+    async def accept_or_close(loop, factory, connection, extra, tls=None, server=None, *more, **named):
         if server is None or server.is_serving():
-            await accept(loop, factory, connection, extra, tls, server, *more)
+            await accept(loop, factory, connection, extra, tls, server, *more, **named)
         else:
             connection.close()
 

@@ -8,7 +8,6 @@ import re
 from collections.abc import Iterator, Mapping
 from functools import cache
 from pathlib import Path
-from typing import TypeVar
 
 import kvorum
 from kvorum.core.findings import Reason
@@ -17,7 +16,6 @@ from kvorum.guests.model import fit
 from kvorum.monitoring.problems.causes import TRAITS
 from kvorum.monitoring.verdict import codes as verdicts
 
-_Declaration = TypeVar("_Declaration", ProblemType, Reason)
 _HEAD = """\
 /** The server's codes of problems and verdicts. `make generate` writes this file from their declarations. */
 
@@ -45,9 +43,9 @@ def _module_variables() -> list[object]:
     return variables
 
 
-def _declared(kind: type[_Declaration]) -> list[_Declaration]:
+def _declared[Declaration: (ProblemType, Reason)](kind: type[Declaration]) -> list[Declaration]:
     """Raises ``ValueError`` if a code is declared twice."""
-    by_code: dict[str, _Declaration] = {}
+    by_code: dict[str, Declaration] = {}
     for each in _module_variables():
         if isinstance(each, kind) and by_code.setdefault(each.code, each) is not each:
             raise ValueError(f"the code {each.code} is declared twice")

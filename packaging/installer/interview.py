@@ -5,14 +5,12 @@ from __future__ import annotations
 import textwrap
 from collections.abc import Callable
 from dataclasses import replace
-from typing import TypeVar
 
 from installer import plan
 from installer.machine import DHCP_S, Machine
 from installer.plan import Disk, InstallError, Network, Plan
 from installer.screen import TEXT_WIDTH, Back, Screen
 
-T = TypeVar("T")
 _MAX_CONTENTS = 5
 """The partitions that the last dialog has room for."""
 
@@ -160,7 +158,7 @@ class Interview:
         dns = self._ask("Type the DNS server's address.", plan.ip_address, default)
         self._network = replace(self._network, dns=dns)
 
-    def _ask(self, text: str, check: Callable[[str], T], default: object) -> T:
+    def _ask[T](self, text: str, check: Callable[[str], T], default: object) -> T:
         """Asks until the answer fits. A refused answer stays in the field, to be corrected."""
         answer = str(default or "")
         while True:

@@ -18,18 +18,17 @@ import tempfile
 import traceback
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
-_Input = TypeVar("_Input")
 MIB = 1 << 20
 SEED = int(os.environ.get("KVORUM_BOUNDED_SEED", "1"))
 RUNS = tuple(bytes([byte]) for byte in b" \t\n\r\0\xffa09.,:=-/\\\"'#|%&<>[{(")
 """Characters that parsers give a meaning to."""
 
 
-def run(
-    parse: Callable[[_Input], object],
-    data: _Input,
+def run[Input](
+    parse: Callable[[Input], object],
+    data: Input,
     *,
     refusals: tuple[type[BaseException], ...] = (),
     seconds: int = 20,
@@ -107,9 +106,9 @@ def _cap(seconds: int, memory: int, report: IO[str]) -> None:
     faulthandler.register(signal.SIGXCPU, report, all_threads=False, chain=True)
 
 
-def _attempt(
-    parse: Callable[[_Input], object],
-    data: _Input,
+def _attempt[Input](
+    parse: Callable[[Input], object],
+    data: Input,
     refusals: tuple[type[BaseException], ...],
     report: IO[str],
 ) -> int:

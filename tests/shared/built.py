@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from unittest.mock import AsyncMock
 
 import pytest
@@ -26,7 +26,6 @@ from kvorum.server.build import Daemon, build
 from kvorum.server.machine import Machine
 from kvorum.store import Store
 
-S = TypeVar("S")
 PASSWORD = "root's password"
 
 
@@ -81,7 +80,7 @@ def only_tasks_in_pvedaemon(patch: pytest.MonkeyPatch) -> None:
     patch.setattr("kvorum.server.machine.find_facts", AsyncMock(return_value=FACTS))
 
 
-def substitute(services: Services, kind: type[S], fake: S) -> S:
+def substitute[S](services: Services, kind: type[S], fake: S) -> S:
     """Make the API methods use ``fake`` as the service ``kind``. The other services keep the real one."""
     services._by_type[kind] = fake
     return fake

@@ -10,7 +10,6 @@ import itertools
 import random
 import re
 from collections.abc import Callable, Collection, Iterable, Mapping
-from typing import TypeVar
 
 from crossing_plan import Step
 from crossing_site import Client, Row
@@ -19,7 +18,6 @@ from ledger_outcomes import Outcomes
 from ledger_reader import VM_DISK_GIB, Reader, Seen, disks_in, state_name
 from ledger_site import LedgerSite
 
-T = TypeVar("T")
 NEVER = "2099-1-1"
 KEYS = {"qemu": ("scsi0", "scsi1", "scsi2"), "lxc": ("rootfs", "mp0", "mp1")}
 _CONTAINER_GIB = 1 / 64
@@ -64,7 +62,7 @@ class User:
         self._asked.add(name)
         return (self._aims or {}).get(name)
 
-    def _choose(self, name: str, candidates: Iterable[T], called: Callable[[T], object] = str) -> T:
+    def _choose[T](self, name: str, candidates: Iterable[T], called: Callable[[T], object] = str) -> T:
         """A script chooses a candidate by what it is ``called``. The usual one is the first."""
         aim = self._aim(name)
         if not (found := [each for each in candidates if aim in (None, str(called(each)))]):

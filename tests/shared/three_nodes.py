@@ -29,7 +29,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from types import SimpleNamespace
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 import node_qemu
@@ -81,8 +81,6 @@ from kvorum.store.corosync import ConfiguredNode
 from kvorum.store.corosync.configuration import new_cluster
 
 log = logging.getLogger(__name__)
-S = TypeVar("S")
-C = TypeVar("C", bound="ThreeNodes")
 Parameters = Mapping[str, object] | None
 NAMES = ("n1", "n2", "n3")
 DEADLINE_S = 90.0
@@ -185,7 +183,7 @@ class Node(Peers):
         self._pvedaemon, self._ha = contextlib.AsyncExitStack(), contextlib.AsyncExitStack()
         self._requests: set[asyncio.Task[object]] = set()
 
-    def service(self, kind: type[S]) -> S:
+    def service[S](self, kind: type[S]) -> S:
         """Returns a service of the node's current daemon."""
         return self.daemon.services.get(kind)
 
@@ -603,7 +601,7 @@ async def _end_leftovers(earlier: set[asyncio.Task[Any]]) -> None:
 
 
 @contextlib.asynccontextmanager
-async def running_cluster(
+async def running_cluster[C: "ThreeNodes"](
     root: Path, facts: NodeFacts | None = None, create: Callable[[Path, NodeFacts], C] = ThreeNodes
 ) -> AsyncIterator[C]:
     """Yields a cluster in the folder ``root``, whose path must be short enough for sockets.

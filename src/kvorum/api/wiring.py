@@ -21,7 +21,6 @@ from contextlib import AbstractAsyncContextManager, AsyncExitStack, asynccontext
 from dataclasses import dataclass, field
 from enum import IntEnum, auto
 from pathlib import Path
-from typing import TypeVar
 
 from kvorum.api.access import Realm
 from kvorum.api.declaration import ROOT, Peers, Services
@@ -33,7 +32,6 @@ from kvorum.core.recovery import Recovery
 from kvorum.core.systemd import Systemd
 from kvorum.store import ClusterLog, Severity, Store
 
-S = TypeVar("S")
 Part = AbstractAsyncContextManager[None]
 """A feature's background work. It runs while the context is open."""
 
@@ -103,11 +101,11 @@ class Base:
         """The checks that fill the list of problems."""
         return self.services.checks
 
-    def add(self, kind: type[S], service: S) -> S:
+    def add[S](self, kind: type[S], service: S) -> S:
         """Register a service under its type, and return it."""
         return self.services.add(kind, service)
 
-    def get(self, kind: type[S]) -> S:
+    def get[S](self, kind: type[S]) -> S:
         """Returns a service that was added before. Raises ``KvorumError`` if its feature has failed."""
         return self.services.get(kind)
 

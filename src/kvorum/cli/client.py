@@ -11,11 +11,10 @@ import os
 import socket
 from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
-from typing import TypeAlias
 
 from kvorum.cli.failures import CallRefused, CommandFailure, DaemonSilent
 
-Value: TypeAlias = str | Sequence[str]
+type Value = str | Sequence[str]
 ANSWER_TIMEOUT_S = 300.0
 MAX_ANSWER_BYTES = 64 << 20
 

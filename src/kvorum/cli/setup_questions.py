@@ -5,7 +5,6 @@ from __future__ import annotations
 import secrets
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import TypeVar
 
 from kvorum.cli.ask import Read, require_yes
 from kvorum.cli.failures import CallRefused
@@ -18,7 +17,6 @@ from kvorum.node.setup.proposal import Proposal, offers_network
 from kvorum.node.setup.storage import Choice, SetupError, choose
 from kvorum.notifications.presets import PRESETS
 
-T = TypeVar("T")
 _LABELS = {
     "topic": "Topic to subscribe to in the ntfy app",
     "server": "Server",
@@ -201,7 +199,7 @@ class Interview:
         return url
 
 
-def _until_valid(ask: Callable[[], T]) -> T:
+def _until_valid[T](ask: Callable[[], T]) -> T:
     while True:
         try:
             return ask()

@@ -9,7 +9,7 @@ import json
 import socket
 from collections.abc import Iterator
 from pathlib import Path
-from typing import BinaryIO, TypeAlias
+from typing import BinaryIO
 
 from kvorum.cli.client import quote
 
@@ -17,7 +17,7 @@ IDLE_TIMEOUT_S = 40.0
 """Seconds of silence after which the daemon counts as gone. It normally sends something every 15 s."""
 _MAX_LINE = 1 << 20
 
-Event: TypeAlias = tuple[str, dict[str, object]]
+type Event = tuple[str, dict[str, object]]
 """The name and data of an event."""
 
 

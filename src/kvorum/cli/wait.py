@@ -9,6 +9,7 @@ import time
 from kvorum.cli.client import Client, quote
 from kvorum.cli.failures import CommandFailure, UsageFailure
 from kvorum.cli.main import local_node
+from kvorum.core import linux
 from kvorum.core.paths import node_paths
 
 _POLL_S = 0.5
@@ -49,7 +50,7 @@ def _ends_there(client: Client, path: str, pid: int, timeout_s: int | None) -> b
 
 def _ends_here(pid: int, timeout_s: int | None) -> bool:
     try:
-        process = os.pidfd_open(pid)
+        process = linux.pidfd_open(pid)
     except ProcessLookupError:
         return True
     try:

@@ -14,15 +14,12 @@ import asyncio
 from collections.abc import Awaitable, Callable, Mapping
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Generic, TypeAlias, TypeVar
 
 import msgspec
 
 from kvorum.core.connection_errors import describe
 from kvorum.core.errors import KvorumError
 from kvorum.core.intents import Intent
-
-C = TypeVar("C")
 
 
 class SequenceFailed(KvorumError):
@@ -34,7 +31,7 @@ class Unfinished(KvorumError):
 
 
 @dataclass(frozen=True, slots=True)
-class Step(Generic[C]):
+class Step[C]:
     """One step of a plan: an action and an optional undo action. The journal records the step's name."""
 
     name: str
@@ -45,7 +42,7 @@ class Step(Generic[C]):
 
 
 @dataclass(frozen=True, slots=True)
-class Plan(Generic[C]):
+class Plan[C]:
     """A sequence of steps whose actions take an object of type ``C``.
 
     The commit point lies just before the step named in ``commit``. Once a plan has reached that point, it can
@@ -103,10 +100,10 @@ class Done:
     failure: str = ""
 
 
-Action: TypeAlias = Do | Undo | Done
+type Action = Do | Undo | Done
 
 
-def decide(plan: Plan[C], state: State) -> Action:
+def decide[C](plan: Plan[C], state: State) -> Action:
     """Returns what a plan does next: carry out a step, undo a step, or end."""
     if state.failure:
         return Undo(state.to_undo[-1]) if state.to_undo else Done(state.failure)
@@ -114,13 +111,13 @@ def decide(plan: Plan[C], state: State) -> Action:
     return Do(remaining[0]) if remaining else Done()
 
 
-def committed(plan: Plan[C], state: State) -> bool:
+def committed[C](plan: Plan[C], state: State) -> bool:
     """Returns whether the plan has passed its commit point, and so can no longer be undone."""
     earlier_steps = plan.steps[: plan.steps.index(plan.commit)]
     return not state.failure and all(step in state.finished for step in earlier_steps)
 
 
-def interrupted(plan: Plan[C], state: State, reason: str) -> State:
+def interrupted[C](plan: Plan[C], state: State, reason: str) -> State:
     """Returns the state in which an interrupted plan resumes.
 
     A plan that has passed its commit point continues unchanged. Any other plan is marked as failed, so that
@@ -170,7 +167,7 @@ class Journal:
         self._intent.remove()
 
 
-async def carry_out(
+async def carry_out[C](
     plan: Plan[C],
     context: C,
     journal: Journal,
@@ -227,7 +224,7 @@ async def carry_out(
                 return
 
 
-async def _undo(step: Step[C], context: C, log: Callable[[str], None]) -> str:
+async def _undo[C](step: Step[C], context: C, log: Callable[[str], None]) -> str:
     """Undo one step. Returns "" on success, else a message. Errors are logged instead of raised."""
     if step.undo is None:
         return ""

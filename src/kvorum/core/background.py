@@ -5,11 +5,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Coroutine
-from typing import TypeVar
 
 from kvorum.core.waiting import until_done
-
-T = TypeVar("T")
 
 
 def start_task(
@@ -26,7 +23,7 @@ def start_task(
     return task
 
 
-async def to_its_end(work: Awaitable[T]) -> T:
+async def to_its_end[T](work: Awaitable[T]) -> T:
     """Like ``asyncio.shield``, but a cancelled caller first waits for the work, and drops its result."""
     future = asyncio.ensure_future(work)
     try:

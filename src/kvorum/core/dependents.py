@@ -18,7 +18,7 @@ from __future__ import annotations
 import enum
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
-from typing import TypeAlias, TypedDict
+from typing import TypedDict
 
 from kvorum.core.guest_types import GuestType
 from kvorum.core.plain_text import listed
@@ -28,7 +28,7 @@ NAMED = 10
 DETAILS = ("node", "purge", "storage", "format")
 """The parameters of a method that change what its action does to the dependents."""
 
-Readers: TypeAlias = tuple[tuple[str, str], ...]
+type Readers = tuple[tuple[str, str], ...]
 """Pairs of an ACL path and a privilege. A caller with any of them may see a dependent's name."""
 CLUSTER_READERS: Readers = (("/", "Sys.Audit"), ("/", "Sys.Modify"))
 

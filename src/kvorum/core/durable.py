@@ -12,12 +12,9 @@ import errno
 import os
 from collections.abc import Callable
 from pathlib import Path
-from typing import ParamSpec, TypeVar
 
 from kvorum.core.background import to_its_end
 
-P = ParamSpec("P")
-T = TypeVar("T")
 TEMP_SUFFIX = ".new"
 """The suffix of the temporary file that ``write`` renames into place.
 
@@ -25,7 +22,7 @@ If a power failure leaves such a file behind, the file is safe to remove.
 """
 
 
-async def in_thread(function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
+async def in_thread[**P, T](function: Callable[P, T], /, *arguments: P.args, **keywords: P.kwargs) -> T:
     """Run ``function`` in a thread. If the caller is cancelled, wait until the thread ends.
 
     Use this only for local disks, because a network share can hang.

@@ -5,9 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Container, Iterable, Mapping
 from enum import Enum
-from typing import Literal, TypeVar
+from typing import Literal
 
-_Id = TypeVar("_Id", int, str)
 ApiName = Literal["qemu", "lxc"]
 _CONTAINER_KEY = re.compile(r"(?:^\ufeff?|[\r\n])[ \t]*(?:rootfs|mp\d{1,3}|hostname|unprivileged)[ \t]*:")
 """Matches a setting that no VM has. A container may lack its root, after a failover without that volume."""
@@ -55,7 +54,7 @@ class GuestType(Enum):
         return cls.of_path(guests.get(str(vmid), ""))
 
     @classmethod
-    def among(cls, containers: Container[_Id], vmid: _Id) -> GuestType:
+    def among[Id: (int, str)](cls, containers: Container[Id], vmid: Id) -> GuestType:
         """Returns a guest's type, given the ids of all containers."""
         return cls.CONTAINER if vmid in containers else cls.VM
 
@@ -95,7 +94,7 @@ class GuestType(Enum):
         return f"nodes/{node}/{self.folder}/{vmid}.conf"
 
 
-def named(vmids: Iterable[_Id], containers: Container[_Id]) -> str:
+def named[Id: (int, str)](vmids: Iterable[Id], containers: Container[Id]) -> str:
     """Returns a text such as ``VM 100, 101 and CT 200``."""
     by_type: dict[GuestType, list[str]] = {type: [] for type in GuestType}
     for vmid in vmids:
@@ -103,6 +102,6 @@ def named(vmids: Iterable[_Id], containers: Container[_Id]) -> str:
     return " and ".join(f"{type.noun} {', '.join(ids)}" for type, ids in by_type.items() if ids)
 
 
-def common_noun(vmids: Iterable[_Id], containers: Container[_Id]) -> str:
+def common_noun[Id: (int, str)](vmids: Iterable[Id], containers: Container[Id]) -> str:
     """Returns the noun that fits all these guests: ``VM``, or ``guest`` if a container is among them."""
     return "guest" if any(vmid in containers for vmid in vmids) else "VM"

@@ -27,7 +27,6 @@ import secrets
 import threading
 from collections.abc import Awaitable, Callable, Container, Iterable, Iterator
 from pathlib import Path
-from typing import Generic, TypeVar
 
 import msgspec
 
@@ -36,8 +35,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.core.recovery import Finisher, Pending, Urgency
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
-Finish = Callable[[T], Awaitable[None]]
+type Finish[T] = Callable[[T], Awaitable[None]]
 ReportError = Callable[[str], None]
 SUFFIX = ".json"
 _converting = threading.Lock()
@@ -48,7 +46,7 @@ class Unreadable(KvorumError):
     """An operation's record can't be read. The file is kept, because an administrator has to check it."""
 
 
-class Intent(Generic[T]):
+class Intent[T]:
     """The record of one operation, in a file of its own. All methods block on disk I/O."""
 
     def __init__(self, path: Path, record_type: type[T]) -> None:
@@ -84,7 +82,7 @@ class Intent(Generic[T]):
         self.record = None
 
 
-def read_all(
+def read_all[T](
     directory: Path, record_type: type[T], skip: Container[Path] = (), prefix: str = ""
 ) -> list[tuple[Intent[T], T | str]]:
     """Read a directory's record files whose names begin with ``prefix``, except those in ``skip``. Blocks.
@@ -107,7 +105,7 @@ def read_all(
     return records
 
 
-class IntentLog(Generic[T]):
+class IntentLog[T]:
     """Tracks operations of one kind, so that they can be completed or undone after an interruption.
 
     Each operation writes a record file in ``directory``. Only one daemon may use the directory: a second

@@ -4,13 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Hashable
-from typing import Generic, TypeVar
 from weakref import WeakValueDictionary
 
-K = TypeVar("K", bound=Hashable)
 
-
-class KeyedLocks(Generic[K]):
+class KeyedLocks[K: Hashable]:
     """Maps keys to locks: ``async with locks[vmid]``.
 
     A lock vanishes when nothing refers to it. So a caller of ``acquire`` must keep the lock in a variable

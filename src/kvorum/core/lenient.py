@@ -10,15 +10,13 @@ from __future__ import annotations
 import zlib
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import TypeVar
 
 import msgspec
 
-T = TypeVar("T")
 _INVALID = (msgspec.MsgspecError, ValueError, RecursionError)
 
 
-def from_json(data: bytes | str, kind: type[T]) -> T | None:
+def from_json[T](data: bytes | str, kind: type[T]) -> T | None:
     """Decodes JSON."""
     try:
         return msgspec.json.decode(data, type=kind)
@@ -26,7 +24,7 @@ def from_json(data: bytes | str, kind: type[T]) -> T | None:
         return None
 
 
-def from_json_file(path: Path, kind: type[T]) -> T | None:
+def from_json_file[T](path: Path, kind: type[T]) -> T | None:
     """Decodes a local file, which may also be missing or unreadable. This call blocks."""
     try:
         return from_json(path.read_bytes(), kind)
@@ -34,7 +32,7 @@ def from_json_file(path: Path, kind: type[T]) -> T | None:
         return None
 
 
-def from_msgpack(data: bytes, kind: type[T]) -> T | None:
+def from_msgpack[T](data: bytes, kind: type[T]) -> T | None:
     """Decodes MessagePack."""
     try:
         return msgspec.msgpack.decode(data, type=kind)
@@ -42,7 +40,7 @@ def from_msgpack(data: bytes, kind: type[T]) -> T | None:
         return None
 
 
-def from_compressed(data: bytes, kind: type[T]) -> T | None:
+def from_compressed[T](data: bytes, kind: type[T]) -> T | None:
     """Decodes MessagePack that zlib has compressed."""
     try:
         return from_msgpack(zlib.decompress(data), kind)
@@ -50,7 +48,7 @@ def from_compressed(data: bytes, kind: type[T]) -> T | None:
         return None
 
 
-def by_node(
+def by_node[T](
     published: Mapping[str, bytes], decode: Callable[[bytes, type[T]], T | None], kind: type[T]
 ) -> dict[str, T]:
     """Decodes the nodes' published values, and leaves out the unreadable ones."""

@@ -3,14 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Container, Hashable
-from typing import Any, ClassVar, Generic, TypeVar
-
-K = TypeVar("K", bound=Hashable)
-I = TypeVar("I")  # noqa: E741  # inputs
-V = TypeVar("V")
+from typing import Any, ClassVar
 
 
-class Memo(Generic[I, V]):
+class Memo[I, V]:
     """Caches one result of a function, and calls the function again only if its inputs have changed.
 
     No invalidation is needed, because each call compares the inputs with the previous ones. So the inputs
@@ -32,7 +28,7 @@ class Memo(Generic[I, V]):
         return cached[1]
 
 
-class MemoEach(Generic[K, I, V]):
+class MemoEach[K: Hashable, I, V]:
     """Caches one result per key, as ``Memo`` does for a single result.
 
     Call ``keep_only`` to drop the results of unused keys.
@@ -55,7 +51,7 @@ class MemoEach(Generic[K, I, V]):
             del self._cached[key]
 
 
-class TextMemo(Generic[V]):
+class TextMemo[V]:
     """Caches a pure function of texts. Its callers must not modify the results.
 
     The cache is emptied when it is full. Its size counts in characters, so long texts can't fill the memory.

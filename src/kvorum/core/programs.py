@@ -29,8 +29,9 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from signal import SIGKILL, Signals
-from typing import IO, Any, Self, TypeAlias, TypedDict, TypeVar, Unpack, cast
+from typing import IO, Any, Self, TypedDict, Unpack, cast
 
+from kvorum.core import linux
 from kvorum.core.background import cancelled_on_exit
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import KvorumError
@@ -60,8 +61,7 @@ _PACKAGES = {
 }
 """Debian's packages, with their programs that have another name."""
 
-Command: TypeAlias = Sequence[str | Path]
-E = TypeVar("E", bound=KvorumError)
+type Command = Sequence[str | Path]
 
 
 @dataclass(frozen=True, slots=True)
@@ -197,7 +197,7 @@ class Process:
         self._loop = asyncio.get_running_loop()
         with contextlib.ExitStack() as on_error:
             self._child = child = on_error.enter_context(BlockingProcess(command, **options))
-            self._pidfd = os.pidfd_open(child.pid)
+            self._pidfd = linux.pidfd_open(child.pid)
             on_error.pop_all()
         self.pid, self.poll, self.kill, self.send_signal = (
             child.pid,
@@ -336,7 +336,7 @@ def run_blocking(
     allowance = Allowance.of(math.inf if deadline_s is None else deadline_s)
     with (
         BlockingProcess(command, **_with_pipes(input, options)) as process,
-        os.fdopen(os.pidfd_open(process.pid), "rb", buffering=0) as ended,
+        os.fdopen(linux.pidfd_open(process.pid), "rb", buffering=0) as ended,
         selectors.PollSelector() as selector,
     ):
         for file, kept in ((process.stdout, result.stdout), (process.stderr, result.stderr), (ended, None)):
@@ -395,7 +395,7 @@ def reusing_memory(block_mib: int, total_mib: int) -> dict[str, str]:
     return {"MALLOC_MMAP_THRESHOLD_": str(block_mib << 20), "MALLOC_TRIM_THRESHOLD_": str(total_mib << 20)}
 
 
-def not_installed(program: str, kind: type[E]) -> E:
+def not_installed[E: KvorumError](program: str, kind: type[E]) -> E:
     """Returns the error for a missing program, which names its package."""
     package = next((name for name, programs in _PACKAGES.items() if program in programs), program)
     error = kind(f"the program '{program}' is not installed; run 'apt install {package}' on this node")

@@ -5,13 +5,10 @@ from __future__ import annotations
 import bisect
 from collections.abc import Iterator, Sequence
 from enum import IntEnum
-from typing import Generic, TypeVar, overload
-
-R = TypeVar("R", bound=IntEnum)
-T = TypeVar("T")
+from typing import overload
 
 
-class Ranked(Sequence[T], Generic[R, T]):
+class Ranked[R: IntEnum, T](Sequence[T]):
     """Items by rising rank. Those of one rank stay in the order in which they were added."""
 
     def __init__(self) -> None:

@@ -17,7 +17,7 @@ import logging
 import math
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
 from dataclasses import KW_ONLY, dataclass, field
-from typing import TypeAlias, TypeVar, overload
+from typing import overload
 
 from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
@@ -29,8 +29,7 @@ TICK_S = 10.0
 """The period for what has no event. Periods that are multiples of it share their wake-ups."""
 FIRST_RETRY_S = 1.0
 
-T = TypeVar("T")
-Source: TypeAlias = Callable[[], AsyncIterator[object]]
+type Source = Callable[[], AsyncIterator[object]]
 """Opens a stream of events, such as ``Store.watch_membership``. Only their arrival counts."""
 
 
@@ -115,16 +114,16 @@ async def running(*reconcilers: Reconciler) -> AsyncIterator[None]:
 
 
 @overload
-async def until(
+async def until[T](
     condition: Callable[[], Awaitable[T | None]], *, on: Iterable[Source] = (), every_s: float = ...,
     within_s: float = ...,
 ) -> T: ...  # fmt: skip
 @overload
-async def until(
+async def until[T](
     condition: Callable[[], T | None], *, on: Iterable[Source] = (), every_s: float = ...,
     within_s: float = ...,
 ) -> T: ...  # fmt: skip
-async def until(
+async def until[T](
     condition: Callable[[], Awaitable[T | None] | T | None],
     *,
     on: Iterable[Source] = (),

@@ -12,9 +12,9 @@ lost if a node is older, or has restarted and forgotten the marks.
 from __future__ import annotations
 
 import re
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple
 
-Role: TypeAlias = Literal["step", "detail", "output", "result"]
+type Role = Literal["step", "detail", "output", "result"]
 _COMPLAINT = r"(?i)(\S+: )?(w|e|err|warning|error):"
 
 

@@ -6,7 +6,6 @@ They are ``0:LENGTH:DATA`` for input, ``1:COLUMNS:ROWS:`` for a new size, and ``
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import TypeAlias
 
 MAX_LENGTH_BYTES = 64 << 10
 MAX_SIDE = 5000
@@ -32,7 +31,7 @@ class Resized:
     rows: int
 
 
-Frame: TypeAlias = Typed | Resized
+type Frame = Typed | Resized
 
 
 class Frames:

@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 from kvorum.api.declaration import TaskLog
-from kvorum.core import clock, durable, netlink, programs, task_lines
+from kvorum.core import clock, durable, linux, netlink, programs, task_lines
 from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.core.host_files import HostFiles
 from kvorum.core.small_files import text_in
@@ -262,7 +262,7 @@ class NetworkHost:
         in_scope = own_scope and await asyncio.to_thread((self._root / "run/systemd/system").is_dir)
         command = [*(scope if in_scope else ()), *argv]
         # A file, because a DHCP client would keep a pipe open.
-        with os.fdopen(os.memfd_create("output"), "w+b") as output:
+        with os.fdopen(linux.memfd_create("output"), "w+b") as output:
             try:
                 result = await programs.run(
                     command, DEADLINE_S, stdout=output, stderr=output, env=self._environment(), umask=0o022
@@ -332,7 +332,7 @@ async def _solicit_routers(iface: str) -> None:
 async def _end_process(pid: int) -> None:
     """End a DHCP client with SIGTERM, at which it keeps its lease. Kills it after ``CLIENT_END_S``."""
     try:
-        descriptor = os.pidfd_open(pid)
+        descriptor = linux.pidfd_open(pid)
     except ProcessLookupError:
         return
     loop, ended = asyncio.get_running_loop(), asyncio.Event()
@@ -340,7 +340,7 @@ async def _end_process(pid: int) -> None:
     try:
         for number in (signal.SIGTERM, signal.SIGKILL):
             with contextlib.suppress(ProcessLookupError, TimeoutError):
-                signal.pidfd_send_signal(descriptor, number)
+                linux.pidfd_send_signal(descriptor, number)
                 async with asyncio.timeout(CLIENT_END_S):
                     await ended.wait()
     finally:

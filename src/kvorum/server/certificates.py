@@ -10,6 +10,7 @@ import os
 import ssl
 from collections.abc import Sequence
 
+from kvorum.core import linux
 from kvorum.core.errors import KvorumError
 from kvorum.server.node_addresses import listed_nodes
 from kvorum.server.plain_http import Connection, RedirectingContext
@@ -160,7 +161,7 @@ def _load(context: ssl.SSLContext, certificate: File, key: File) -> None:
 
     OpenSSL can only read them from a file, so they go through a memfd, which is never written to disk.
     """
-    descriptor = os.memfd_create("certificate", os.MFD_CLOEXEC)
+    descriptor = linux.memfd_create("certificate")
     try:
         os.write(descriptor, certificate.data + b"\n" + key.data)
         context.load_cert_chain(f"/proc/self/fd/{descriptor}")

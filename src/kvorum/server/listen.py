@@ -9,7 +9,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 from contextlib import asynccontextmanager, suppress
 from pathlib import Path
 from ssl import SSLContext
-from typing import TypeAlias
 
 from aiohttp import web
 
@@ -17,7 +16,7 @@ from kvorum.core.errors import KvorumError
 from kvorum.server import http_log
 from kvorum.server.connection import Server
 
-Handler: TypeAlias = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
+type Handler = Callable[[web.BaseRequest], Awaitable[web.StreamResponse]]
 
 MAX_REQUEST_LINE = 64 << 10
 """The bytes of a request's first line. The query of a plan for many guests lists thousands of ids."""

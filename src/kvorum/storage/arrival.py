@@ -21,7 +21,7 @@ import time
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from enum import Enum, auto
 from pathlib import Path
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 from kvorum.core import durable
 from kvorum.core.error_codes import ErrorCode
@@ -32,7 +32,6 @@ from kvorum.storage.errors import NoSpace, StorageError
 from kvorum.storage.half_made import IncompleteVolumes, Note
 from kvorum.storage.kind import StorageKind
 
-T = TypeVar("T")
 Check = Callable[[], Awaitable[None]]
 BATCH_BYTES = 1 << 20
 """The number of incoming bytes that are collected in memory before they are written to the file."""
@@ -91,7 +90,7 @@ def destination_of(kind: StorageKind, content: str, filename: str) -> tuple[Volu
 class Access(Protocol):
     """The signature of ``StorageKind.access``, which runs a blocking function on a storage's files."""
 
-    def __call__(self, function: Callable[..., T], /, *arguments: Any) -> Coroutine[Any, Any, T]: ...
+    def __call__[T](self, function: Callable[..., T], /, *arguments: Any) -> Coroutine[Any, Any, T]: ...
 
 
 class Outcome(Enum):

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from abc import abstractmethod
-from typing import ClassVar, Generic, TypeVar
+from typing import ClassVar
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
@@ -13,10 +13,8 @@ from kvorum.storage.errors import StorageError
 from kvorum.storage.model import Capabilities, InvalidSetting
 from kvorum.storage.roles.backups import Backups
 
-S = TypeVar("S", covariant=True)
 
-
-class BackupStorage(Backups, Generic[S]):
+class BackupStorage[S](Backups):
     """A storage that holds only backups. A worker process reaches one of them through a value of ``S``."""
 
     supported_content: ClassVar[tuple[str, ...]] = ("backup",)

@@ -14,7 +14,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from enum import Enum, IntEnum, auto
 from pathlib import Path
-from typing import ClassVar, Generic, TypeVar
+from typing import ClassVar
 
 import msgspec
 
@@ -24,7 +24,6 @@ from kvorum.core.intents import read_all
 from kvorum.core.ranked import Ranked
 from kvorum.storage.errors import StorageError
 
-T = TypeVar("T")
 _NAME = re.compile(r"(?<![\w.-])(?=([A-Za-z][\w.-]*:[\w.-][\w./-]*))|(?<![\w./-])(/[\w./-]+)")
 _MAX_NAMED = 3
 FOREIGN_SNAPSHOT = "foreign-snapshot"
@@ -124,7 +123,7 @@ class Claimant(ABC):
         return
 
 
-class RecordClaimant(Claimant, Generic[T]):
+class RecordClaimant[T](Claimant):
     """A feature that lists its disks in record files on this node (``core.intents``).
 
     A record that can't be read claims every volume that its text names.

@@ -24,7 +24,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Coroutine, Hashable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, Protocol, Self, TypeAlias, TypeVar, final
+from typing import Any, ClassVar, Protocol, Self, final
 
 from kvorum.core.errors import Conflict, KvorumError
 from kvorum.core.ids import VolumeId
@@ -47,17 +47,16 @@ from kvorum.storage.opened import OpenVolumes
 from kvorum.storage.postponed import PostponedRemovals
 from kvorum.storage.space import Need
 
-T = TypeVar("T")
 _TURN_S = 60.0
 _RETRY_S = 0.2
-OnReserve: TypeAlias = Callable[[VolumeId | None], None]
+type OnReserve = Callable[[VolumeId | None], None]
 """A callback that receives a volume's id just before the volume is created, so the id can be saved.
 
 If another operation creates that volume first, the callback is called again with ``None``. It must then
 forget the id. If it raises ``NameInUse``, the storage tries the next number. The callback runs in a thread
 and may block.
 """
-CheckMount: TypeAlias = Callable[[StorageEntry, Path], None]
+type CheckMount = Callable[[StorageEntry, Path], None]
 """Raises ``StorageError`` if the mount that holds a storage's local path is missing. It blocks."""
 
 
@@ -249,14 +248,14 @@ class StorageKind(KindDeclaration, ABC):
         """Returns why the storage can't spare one of its servers now, or "". Raises ``KvorumError``."""
         return ""
 
-    async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_watchdog[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Await ``work`` and return its result. Use this when an external program accesses the storage.
 
         If the storage's server stops answering, this method cancels the work and raises ``StorageError``.
         """
         return await work
 
-    async def access(self, function: Callable[..., T], *arguments: object) -> T:
+    async def access[T](self, function: Callable[..., T], *arguments: object) -> T:
         """Call a blocking function that accesses this storage's files, and pass on the result or exception.
 
         Define the function at module level, because it may run in another process. Raises ``StorageError`` if

@@ -8,7 +8,6 @@ from __future__ import annotations
 import datetime
 import re
 from collections.abc import Mapping
-from typing import TypeVar
 
 from kvorum.core import property_string
 from kvorum.core.errors import ParameterError
@@ -26,7 +25,6 @@ _SERVER_NAME = re.compile(r"backup/(?P<type>vm|ct)/(?P<vmid>[0-9]+)/(?P<at>[0-9-
 _MAX_KEEP = 10_000
 YEARS = range(1900, 9000)
 """The years that a backup can have. Near the calendar's ends, times can't be converted."""
-T = TypeVar("T")
 
 
 def parse(text: str) -> dict[str, int]:
@@ -83,7 +81,7 @@ def is_of_container(volid: str) -> bool:
     return parsed is not None and parsed[0] == "lxc"
 
 
-def without_maxfiles(request: Mapping[str, T]) -> dict[str, T | str]:
+def without_maxfiles[T](request: Mapping[str, T]) -> dict[str, T | str]:
     """Returns a request's options with ``prune-backups`` for ``maxfiles``. Raises ``ParameterError``."""
     options = dict[str, T | str](request)
     if not (count := str(options.pop("maxfiles", ""))):

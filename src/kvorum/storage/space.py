@@ -17,7 +17,7 @@ import contextlib
 from collections import Counter
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Coroutine, Iterable, Mapping
 from dataclasses import dataclass
-from typing import Any, TypeAlias, TypeVar
+from typing import Any
 
 from kvorum.core import clock
 from kvorum.core.errors import KvorumError
@@ -26,8 +26,7 @@ from kvorum.core.waiting import until_first
 from kvorum.storage.errors import NoSpace
 from kvorum.storage.model import StorageStatus
 
-T = TypeVar("T")
-Statuses: TypeAlias = Mapping[str, StorageStatus]
+type Statuses = Mapping[str, StorageStatus]
 """The space of some storages, by their ids. A storage that does not answer is missing."""
 
 RESERVE_FRACTION = 0.05
@@ -108,7 +107,7 @@ def safe_pause_s(spare_bytes: Iterable[int]) -> float:
     return max(MIN_WATCH_S, min([WATCH_S, *(each / _FASTEST_BYTES_S for each in spare_bytes)]))
 
 
-async def guarded(
+async def guarded[T](
     work: Coroutine[Any, Any, T],
     look: Callable[[], Awaitable[Statuses]],
     refusal: Callable[[str], NoSpace],
@@ -217,7 +216,7 @@ class Room:
     needs: Collection[Need]
     before: Statuses
 
-    async def guard(self, work: Coroutine[Any, Any, T], *, reserves: int = 1) -> T:
+    async def guard[T](self, work: Coroutine[Any, Any, T], *, reserves: int = 1) -> T:
         """Await the copy. Raises ``NoSpace`` as soon as the copy reaches the reserve of a storage."""
         if not (growing := {need.storage for need in self.needs if need.grows}):
             return await work

@@ -13,7 +13,7 @@ import hashlib
 from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING
 
 import msgspec
 
@@ -100,7 +100,7 @@ class Touch(msgspec.Struct, frozen=True, tag="touch"):
     mtime: float
 
 
-Operation: TypeAlias = Write | Delete | Rename | MakeDirectory | Touch
+type Operation = Write | Delete | Rename | MakeDirectory | Touch
 
 
 class Expect(msgspec.Struct, frozen=True, omit_defaults=True):

@@ -16,7 +16,7 @@ from __future__ import annotations
 
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.core import plain_text
 from kvorum.core.errors import Conflict
@@ -30,7 +30,6 @@ MAX_LOST_RACES = 1000
 One writer wins each race. So up to this many writers of one file all succeed.
 """
 
-T = TypeVar("T")
 Runner = Callable[[Callable[[], Any]], Awaitable[Any]]
 """Calls a function in a thread, as ``asyncio.to_thread`` does."""
 
@@ -117,7 +116,9 @@ class Edit:
         return any(self.store.read(path) != file for path, file in self._originals.items())
 
 
-async def edit_files(store: Store, change: Callable[[Edit], T], *, who: str, run: Runner | None = None) -> T:
+async def edit_files[T](
+    store: Store, change: Callable[[Edit], T], *, who: str, run: Runner | None = None
+) -> T:
     """Call ``change``, and commit its edit in one transaction. After a conflict, start over.
 
     Returns the result of ``change``. An edit without changes writes nothing. Errors from ``change`` and

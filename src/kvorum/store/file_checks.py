@@ -13,7 +13,7 @@ import datetime
 import functools
 from collections.abc import Callable, Collection, Hashable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import TypeVar, cast
+from typing import cast
 
 from kvorum.core.entry_checks import Named
 from kvorum.core.memo import MemoEach
@@ -24,8 +24,6 @@ from kvorum.store.cluster_files import ClusterFile, ClusterFiles
 
 SHOWN = 20
 """The most errors of one file that are logged or listed."""
-
-T = TypeVar("T")
 
 
 def shown(problems: Sequence[Problem]) -> list[Problem]:
@@ -59,7 +57,7 @@ class _Questions:
         """Returns whether all questions still have the same answers."""
         return all(find() == answer for find, answer in self._asked.values())
 
-    def _ask(self, question: Hashable, find: Callable[[], T]) -> T:
+    def _ask[T](self, question: Hashable, find: Callable[[], T]) -> T:
         if question not in self._asked:
             self._asked[question] = find, find()
         return cast(T, self._asked[question][1])

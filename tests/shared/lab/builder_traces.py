@@ -46,8 +46,7 @@ def settings() -> Iterator[str]:
     values = [value for name, value in os.environ.items() if VARIABLES.match(name)]
     pip = [sys.executable, "-m", "pip", "config", "list"]
     values += subprocess.run(pip, capture_output=True, text=True, check=True).stdout.splitlines()
-    npm = Path(sys.executable).with_name("npm")
-    result = subprocess.run([npm, "config", "list", "--json"], capture_output=True, text=True, check=True)
+    result = subprocess.run(["npm", "config", "list", "--json"], capture_output=True, text=True, check=True)
     npm_config = json.loads(result.stdout)
     values += [str(npm_config.get(name)) for name in ("registry", "proxy", "https-proxy", "noproxy")]
     apt = Path("/etc/apt")

@@ -11,7 +11,7 @@ import threading
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import parse_qs
 
 import conformance
@@ -23,7 +23,6 @@ from kvorum.core.errors import KvorumError
 from kvorum.server import replies
 from kvorum.server.page import BuiltPage
 
-T = TypeVar("T")
 TICKET = "PVE:root@pam:5F000000::unchecked"
 CLIENT = "198.51.100.7"
 """The browser's address, as the daemons see it."""
@@ -39,7 +38,7 @@ class ServedCluster:
     url: str
     loop: asyncio.AbstractEventLoop
 
-    def run(self, work: Coroutine[Any, Any, T]) -> T:
+    def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Runs ``work`` in the cluster's thread, and returns its result."""
         return asyncio.run_coroutine_threadsafe(work, self.loop).result(2 * DEADLINE_S)
 

@@ -16,7 +16,7 @@ from collections import Counter
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import fio_guest
 import msgspec
@@ -37,7 +37,6 @@ DEADLINE_S = 420.0
 COMMAND_S = 2 * DEADLINE_S
 """A backup or a migration may first wait for the other guest's."""
 RESTIC = "vault"
-T = TypeVar("T")
 
 
 class Guest:
@@ -161,7 +160,7 @@ class Guest:
         port = self._cluster.lab.root_of(self.node) / f"run/qemu-server/{self._vmid}.serial0"
         return self._until("report", lambda: fio_guest.read_report(port))
 
-    def _until(self, what: str, condition: Callable[[], T | None]) -> T:
+    def _until[T](self, what: str, condition: Callable[[], T | None]) -> T:
         deadline = time.monotonic() + DEADLINE_S
         while not (result := condition()):
             assert resets(self._cluster) == 0, "a watchdog has reset a node"

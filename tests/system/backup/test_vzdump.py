@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import fcntl
-import os
 import re
 import resource
 import shutil
@@ -14,7 +12,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
-from typing import IO, Any
+from typing import Any
 
 import guests_world
 import psutil
@@ -24,6 +22,7 @@ from driven_clock import hurry
 from file_server import FileServer
 from guests_world import QEMU, World
 from saved_guest import Saved
+from sealed_file import sealed_file
 from skips import needs_qemu
 from stand_ins import Everything
 
@@ -100,19 +99,13 @@ async def test_a_backup_in_the_same_second_does_not_replace_the_previous_one(
 async def test_a_backup_names_the_cause_when_qemu_gives_up_the_point_in_time(
     saved: Saved, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def unwritable(folder: Path, size_bytes: int) -> IO[bytes]:
-        descriptor = os.memfd_create("full", os.MFD_ALLOW_SEALING)
-        os.truncate(descriptor, size_bytes)
-        fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE)
-        return os.fdopen(descriptor, "rb", buffering=0)
-
     async def pack_after_a_write(*arguments: Any) -> object:
         line = {"command-line": 'qemu-io -d scsi0 "write 1M 1M"'}
         await saved.node.manager.require_running(100).monitor.execute("human-monitor-command", line)
         return await pack(*arguments)
 
     pack = client.pack
-    monkeypatch.setattr("kvorum.guests.operations.point_in_time.running._scratch_file", unwritable)
+    monkeypatch.setattr("kvorum.guests.operations.point_in_time.running._scratch_file", sealed_file)
     monkeypatch.setattr(client, "pack", pack_after_a_write)
     await saved.node.manager.start(100)
     with pytest.raises(BackupError):

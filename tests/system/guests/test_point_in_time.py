@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import errno
-import fcntl
 import os
 import random
 import shutil
@@ -14,13 +13,13 @@ import socket
 import subprocess
 from collections.abc import AsyncIterator
 from pathlib import Path
-from typing import IO
 from unittest.mock import Mock
 
 import guests_world
 import pytest
 from driven_clock import hurry
 from guests_world import Lines, Node, World
+from sealed_file import sealed_file
 from skips import needs_qemu
 from typical_hardware import disk_options
 
@@ -225,14 +224,7 @@ async def test_a_full_scratch_file_loses_the_point_and_not_the_guests_write(
 ) -> None:
     await point_guest.node.manager.start(100)
 
-    def scratch_file(folder: Path, size_bytes: int) -> IO[bytes]:
-        """Returns a file that refuses every write."""
-        descriptor = os.memfd_create("full", os.MFD_ALLOW_SEALING)
-        os.truncate(descriptor, size_bytes)
-        fcntl.fcntl(descriptor, fcntl.F_ADD_SEALS, fcntl.F_SEAL_WRITE)
-        return os.fdopen(descriptor, "rb", buffering=0)
-
-    monkeypatch.setattr(running, "_scratch_file", scratch_file)
+    monkeypatch.setattr(running, "_scratch_file", sealed_file)
     with pytest.raises(GuestError, match=r"images' can't be written \(Operation not permitted\); free some"):
         async with point_guest.points.take(100, "backup", point_guest.log) as point:
             await point_guest.write(2)

@@ -7,10 +7,10 @@ import hashlib
 import io
 import random
 import struct
+import sys
 
 import pytest
 import zstandard
-from dissect.archive.vma import VMA
 from hypothesis import given, seed, settings
 from hypothesis import strategies as st
 
@@ -127,7 +127,10 @@ def test_a_header_with_impossible_sizes_is_refused(sizes: tuple[int, int, int], 
         ArchiveReader(io.BytesIO(built_header(*sizes)))
 
 
+@pytest.mark.skipif(sys.version_info >= (3, 15), reason="dissect.archive doesn't load on Python 3.15")
 def test_another_program_reads_it() -> None:
+    from dissect.archive.vma import VMA
+
     disks = [disk(i, size) for i, size in enumerate(SIZES)]
     other = VMA(io.BytesIO(b"".join(parts(disks))))
     assert {name: other.config(name) for name in CONFIGS} == CONFIGS

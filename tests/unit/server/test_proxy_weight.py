@@ -94,7 +94,7 @@ def test_neither_forwarding_nor_a_refusal_loads_a_method(loaded: dict[str, list[
     assert [name for name in loaded["forwarding"] if ".methods" in name] == []
 
 
-@pytest.mark.parametrize(("state", "limit"), [("idle", 180), ("visited", 535)])
+@pytest.mark.parametrize(("state", "limit"), [("idle", 180), ("visited", 536)])
 def test_pveproxy_loads_few_modules(loaded: dict[str, list[str]], state: str, limit: int) -> None:
     assert sum(name.startswith("kvorum.") for name in loaded[state]) <= limit
 

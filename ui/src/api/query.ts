@@ -65,14 +65,14 @@ export function useQuery<T>(query: Query<T>): Live<T> {
 
 export function useQueries<T>({ queries }: { queries: Query<T>[] }): Live<T>[] {
   const hasEvents = useHasEvents();
-  return cache.useQueries({ queries: queries.map((query) => declared(query, hasEvents)) }) as Live<T>[];
+  return cache.useQueries({ queries: queries.map((query) => declared(query, hasEvents)) });
 }
 
 /** Returns an answer outside of a component, from the cache if it is fresh there. */
 export function readQuery<T>({
   changedBy,
   ...options
-}: cache.FetchQueryOptions<T> & { changedBy: ChangedBy }): Promise<T> {
+}: cache.QueryExecuteOptions<T> & { changedBy: ChangedBy }): Promise<T> {
   return liveData.query({ ...options, meta: { changedBy } });
 }
 

@@ -16,7 +16,7 @@ const TICK_MS = 1000;
 /** Events that arrive within this time are passed on together. */
 const BATCH_MS = 100;
 
-let feed: Feed = INITIAL_FEED;
+let feed = INITIAL_FEED;
 let pulse = alive(0);
 let connection: AbortController | undefined;
 const listeners = new Set<() => void>();

@@ -32,7 +32,7 @@ const parametersOf = (draft: Partial<Draft>) =>
       settingsOf(
         { ...DRAFT, ...draft },
         ({ storage, gib }) => `${storage}:${gib}`,
-        (volume: string) => `${volume},media=cdrom`,
+        (volume) => `${volume},media=cdrom`,
       ),
     ).filter(([, value]) => value !== undefined),
   );

@@ -26,7 +26,7 @@ export function targetsFor(
   nodes: Node[],
   check: MigrationCheck | null | undefined,
   t: Dictionary,
-  initialNodes: Node[] = nodes,
+  initialNodes = nodes,
   rules: readonly HaRule[] = [],
 ): Target[] {
   const initialFreeMemory = new Map(initialNodes.map((node) => [node.name, freeMemory(node)]));

@@ -6,7 +6,7 @@ export type Theme = "dark" | "light";
 const KEY = "kvorum.theme";
 
 /** Applies the theme, before the page is rendered. */
-export function applyTheme(theme: Theme = currentTheme()): void {
+export function applyTheme(theme = currentTheme()): void {
   const root = document.documentElement;
   root.classList.toggle("pf-v6-theme-dark", theme === "dark");
   root.style.colorScheme = theme;

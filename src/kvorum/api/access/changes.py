@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from kvorum.api.access.edits import add_members, remove_user
 from kvorum.api.access.files import domains_cfg, secrets_cfg, tfa_cfg, user_cfg
@@ -29,8 +29,6 @@ from kvorum.store import (
     edit_files,
 )
 from kvorum.store.cluster_files import ClusterFiles
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -86,7 +84,7 @@ def forget_secrets(draft: Draft, user: str) -> None:
         draft.factors = replace(draft.factors, users=remaining)
 
 
-async def change(
+async def change[T](
     store: Store,
     edit: Callable[[Draft], T],
     *,

@@ -9,7 +9,6 @@ from __future__ import annotations
 import difflib
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import TypeVar
 
 from kvorum.api.access.files.names import fits_in_list
 from kvorum.api.access.files.user_cfg import Grant, Group, Pool, Role, Token, User, UserConfig
@@ -18,8 +17,6 @@ from kvorum.api.access.rights.roles import BUILT_IN, all_roles
 from kvorum.api.declaration import ROOT
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.errors import Conflict, KvorumError, ParameterError
-
-T = TypeVar("T")
 
 Label = Callable[[int], str]
 """Returns a guest's name in messages."""
@@ -318,7 +315,7 @@ def require_pool(config: UserConfig, name: str) -> Pool:
     return _require_entry(config.pools, name, f"pool '{name}' does not exist")
 
 
-def _require_entry(table: Mapping[str, T], name: str, message: str) -> T:
+def _require_entry[T](table: Mapping[str, T], name: str, message: str) -> T:
     entry = table.get(name)
     if entry is None:
         raise KvorumError(message)
@@ -336,5 +333,5 @@ def _require_grantee(config: UserConfig, grantee: str) -> None:
         raise ParameterError({"users": f"no such user ('{user}')"})
 
 
-def _without(table: Mapping[str, T], name: str) -> dict[str, T]:
+def _without[T](table: Mapping[str, T], name: str) -> dict[str, T]:
     return {key: value for key, value in table.items() if key != name}

@@ -23,7 +23,7 @@ import enum
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import TYPE_CHECKING, Annotated, Any, Protocol, TypeVar
+from typing import TYPE_CHECKING, Annotated, Any, Protocol
 
 from pydantic import AfterValidator, BaseModel, BeforeValidator, ConfigDict, Field, WithJsonSchema
 
@@ -38,7 +38,6 @@ from kvorum.store import Store
 if TYPE_CHECKING:
     from kvorum.core.dependents import Affects, Subject
 
-S = TypeVar("S")
 LOCAL = "local"
 NEW_CONNECTION_S = 1.0
 """Up to which age a connection counts as new, in seconds from the end of its TLS handshake."""
@@ -198,13 +197,13 @@ class Services:
         self.providers: list[Callable[[type[object]], None]] = []
         """They get the type of a service that is asked for but missing, and may add it."""
 
-    def add(self, kind: type[S], service: S) -> S:
+    def add[S](self, kind: type[S], service: S) -> S:
         """Register a service under its type, and return it. Each type can only be registered once."""
         assert kind not in self._by_type, f"{kind.__name__} registered twice"
         self._by_type[kind] = service
         return service
 
-    def get(self, kind: type[S]) -> S:
+    def get[S](self, kind: type[S]) -> S:
         """Returns the service of this type. Raises ``KvorumError`` if this daemon does not provide it."""
         for provide in self.providers if kind not in self._by_type else ():
             provide(kind)
@@ -260,7 +259,7 @@ class Context:
     warnings: list[str] = field(default_factory=list)
     """A method adds sentences here that its caller should read. They don't change the method's result."""
 
-    def service(self, kind: type[S]) -> S:
+    def service[S](self, kind: type[S]) -> S:
         """Short for ``services.get``."""
         return self.services.get(kind)
 

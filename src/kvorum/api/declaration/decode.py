@@ -10,7 +10,7 @@ from __future__ import annotations
 import types
 import typing
 from collections.abc import Iterable, Mapping, Sequence
-from typing import TypeAlias, Union
+from typing import Union
 from urllib.parse import parse_qsl
 
 import msgspec
@@ -23,7 +23,7 @@ from kvorum.core.error_codes import Cause, ErrorCode, value_cause
 from kvorum.core.errors import ParameterError
 from kvorum.core.list_parameters import LISTS
 
-Pairs: TypeAlias = Sequence[tuple[str, str]]
+type Pairs = Sequence[tuple[str, str]]
 
 _SELECTIONS = frozenset({"vmid", "vms"})
 """The parameters that select which guests a method acts on.

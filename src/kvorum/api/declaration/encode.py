@@ -13,14 +13,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from collections.abc import Set as AbstractSet
 from dataclasses import dataclass, field
 from pathlib import PurePath
-from typing import Generic, TypeVar
 
 import msgspec
 from pydantic import BaseModel
 
 from kvorum.core import plain_text
-
-T = TypeVar("T")
 
 _AS_IS = frozenset({str, int, float, type(None)})
 _encoder = msgspec.json.Encoder()
@@ -37,7 +34,7 @@ class JsonBoolean(enum.Enum):
 
 
 @dataclass(frozen=True, slots=True)
-class Page(Generic[T]):
+class Page[T]:
     """One page of a longer list.
 
     In the response, ``data`` holds the page's rows, and ``total`` is the length of the whole list. ``extra``
@@ -50,7 +47,7 @@ class Page(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Encoded(Generic[T]):
+class Encoded[T]:
     """A result of type ``T`` that is already encoded as JSON, and is copied into the response unchanged.
 
     This is for long lists whose rows are cached as JSON. The bytes must be the same as the output of
@@ -71,7 +68,7 @@ class Encoded(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Download(Generic[T]):
+class Download[T]:
     """A result that sends a file from this node's disk to the client, unchanged.
 
     If ``data`` is set, the file is only sent for requests under ``/api2/png``. Requests for JSON get
@@ -99,7 +96,7 @@ class Streamed:
 
 
 @dataclass(frozen=True, slots=True)
-class ViewerFile(Generic[T]):
+class ViewerFile[T]:
     """A result with the settings for a SPICE viewer.
 
     Requests under ``/api2/spiceconfig`` get the settings as a file. Other requests get them as JSON.

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable
 from dataclasses import dataclass, field
-from typing import TypeAlias, TypedDict
+from typing import TypedDict
 
 from pydantic import Field
 
@@ -23,7 +23,7 @@ PORTS = range(5900, 6000)
 CONNECT_TIMEOUT_S = 40.0
 """Seconds for which a console waits for its websocket."""
 
-ConsoleHandler: TypeAlias = Callable[[WebSocket], Awaitable[str]]
+type ConsoleHandler = Callable[[WebSocket], Awaitable[str]]
 """A function that runs a console over its websocket.
 
 It returns the reason why the console ended, or "" if the client has disconnected.

@@ -6,7 +6,6 @@ import asyncio
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import TypeAlias
 
 from kvorum.api.tasks.record import TaskRecord
 from kvorum.core import clock
@@ -44,7 +43,7 @@ class LogEnd:
     cause: Cause | None = None
 
 
-LogEvent: TypeAlias = LogLine | LogProgress | LogEnd
+type LogEvent = LogLine | LogProgress | LogEnd
 
 
 class Follower:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Awaitable, Callable
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 
@@ -22,10 +21,9 @@ MAX_FAILURES = 10
 """How many status requests in a row may fail. A few are tolerated, because the node may be restarting."""
 RETRY_DELAY_S = 2.0
 REPORT_S = 1.0
-T = TypeVar("T")
 
 
-async def ask_patiently(ask: Callable[[], Awaitable[T]]) -> T:
+async def ask_patiently[T](ask: Callable[[], Awaitable[T]]) -> T:
     """Returns a node's answer about a task. Raises ``KvorumError`` after ``MAX_FAILURES`` failed requests."""
     for _ in range(MAX_FAILURES - 1):
         with contextlib.suppress(KvorumError):

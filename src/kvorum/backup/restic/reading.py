@@ -15,7 +15,6 @@ from collections import deque
 from collections.abc import Callable, Collection, Generator, Iterator
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from kvorum.backup.errors import BackupError, DamagedArchive
 from kvorum.backup.pieces import data_bytes
@@ -43,7 +42,6 @@ from kvorum.storage.kinds.restic.failures import (
 from kvorum.storage.kinds.restic.locks import remove_stale_locks
 from kvorum.storage.kinds.restic.repository import ENDING, LOCK_RETRY_S, LOCK_WAIT_S, Repository, Snapshot
 
-T = TypeVar("T")
 _FUSE = Path("/dev/fuse")
 _MOUNTS_FOR_A_FILE = 3
 _FOLDERS_S = 3600.0
@@ -74,7 +72,7 @@ def sums_of(snapshot: Snapshot, backup: Manifest) -> Sums:
         return Sums(backup.sizes)
 
 
-def patiently(work: Callable[[], T], report: SendReport) -> T:
+def patiently[T](work: Callable[[], T], report: SendReport) -> T:
     """Returns the result of ``work``, which is repeated while the line is down. The task's log says so."""
     return line.patiently(work, lambda text: report(Notice(text=text)))
 

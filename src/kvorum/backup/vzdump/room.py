@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Callable, Coroutine
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.core.errors import KvorumError
 from kvorum.storage import StorageKind, Storages, space
@@ -12,7 +12,6 @@ from kvorum.storage.errors import NoSpace
 from kvorum.storage.host.probe import Probe
 from kvorum.storage.space import BESIDE_DISKS, Need
 
-T = TypeVar("T")
 _DEVICES_S = 5.0
 
 
@@ -37,7 +36,7 @@ def refusal(reason: str) -> NoSpace:
     return NoSpace(f"not enough space: {reason}; lower the job's retention, or free some space there")
 
 
-async def guarded(storages: Storages, need: Need, write: Callable[[], Coroutine[Any, Any, T]]) -> T:
+async def guarded[T](storages: Storages, need: Need, write: Callable[[], Coroutine[Any, Any, T]]) -> T:
     """Write a backup, and abort if its storage stops answering or gets full. Raises ``KvorumError``."""
     kind = storages.get(need.storage)
     if not (reserves := await _reserves(storages, kind) or bool(need.size_bytes)):

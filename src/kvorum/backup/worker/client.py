@@ -7,7 +7,6 @@ import contextlib
 import os
 import signal
 from collections.abc import AsyncIterator, Awaitable, Callable
-from typing import TypeVar, cast
 
 import msgspec
 
@@ -42,7 +41,6 @@ UNMOUNT_S = 5.0
 _MAX_LINE_BYTES = 64 << 20
 """The size limit for a line from the worker. One line may hold all configuration files of an archive."""
 OnReport = Callable[[Progress | Notice], None]
-R = TypeVar("R", Content, Extracted, Packed, Serving)
 
 
 async def inspect_backup(archive: Archive, *, measures: bool = False) -> Content:
@@ -105,19 +103,23 @@ def error_of(failure: Notice) -> BackupError:
     return DamagedSource(failure.text, failure.damaged)
 
 
-async def _run(job: Job, result_type: type[R], on_report: OnReport) -> R:
+async def _run[R: (Content, Extracted, Packed, Serving)](
+    job: Job, result_type: type[R], on_report: OnReport
+) -> R:
     async with _worker(job) as process:
         return await _send_job(process, job, result_type, on_report)
 
 
-async def _send_job(process: Process, job: Job, result_type: type[R], on_report: OnReport) -> R:
+async def _send_job[R: (Content, Extracted, Packed, Serving)](
+    process: Process, job: Job, result_type: type[R], on_report: OnReport
+) -> R:
     """Send a job to a worker, and wait for a report of type ``result_type``.
 
     Raises ``NbdError`` if the worker reports a disk failure, and ``BackupError`` for any other failure.
     """
     process.stdin.write(msgspec.json.encode(job) + b"\n")
     while line := await process.stdout.readline():
-        report = cast(Report, msgspec.json.decode(line, type=Report))
+        report = msgspec.json.decode(line, type=Report)
         if isinstance(report, Failed):
             if report.disk:
                 raise NbdError(report.cause, report.path, report.code)

@@ -8,7 +8,6 @@ from abc import ABC, abstractmethod
 from collections import deque
 from collections.abc import Callable, Collection, Generator, Iterable, Iterator, Mapping
 from concurrent.futures import Future, ThreadPoolExecutor
-from typing import TypeVar
 
 from kvorum.backup.archive.extents import CLUSTER_BYTES
 from kvorum.backup.errors import BackupError, DamagedArchive
@@ -18,8 +17,6 @@ from kvorum.backup.worker.archives import NewDisk, Pace, SendReport, new_disks
 from kvorum.backup.worker.jobs import SUMS_EXPORT, Extract, Extracted, Notice, Serve, Serving
 from kvorum.backup.worker.serving import serve_disks
 
-T = TypeVar("T")
-R = TypeVar("R")
 READERS = 4
 CACHED_PIECES = 8
 _ZEROS = bytes(CLUSTER_BYTES)
@@ -51,7 +48,9 @@ class PiecedBackup(ABC):
         return b""
 
 
-def in_order(function: Callable[[T], R], items: Iterable[T], threads: int = READERS) -> Iterator[tuple[T, R]]:
+def in_order[T, R](
+    function: Callable[[T], R], items: Iterable[T], threads: int = READERS
+) -> Iterator[tuple[T, R]]:
     """Yields each item with the result of ``function``. Threads work on the next few items meanwhile."""
     pending = deque[tuple[T, Future[R]]]()
 

@@ -28,7 +28,7 @@ from kvorum.cluster.join.withdrawal import Withdrawal, Withdrawals
 from kvorum.cluster.keys.certificates import CertificateError
 from kvorum.cluster.keys.node_files import ensure_node_files, node_fingerprint
 from kvorum.cluster.keys.page_certificate import keep_page_certificate, page_certificate
-from kvorum.cluster.saga import C, Journal, Plan, State, Step, carry_out, interrupted
+from kvorum.cluster.saga import Journal, Plan, State, Step, carry_out, interrupted
 from kvorum.cluster.votes.quorum_wait import wait_quorate
 from kvorum.core.errors import AuthenticationError, Conflict, KvorumError, Unreachable
 from kvorum.core.paths import Paths
@@ -367,7 +367,7 @@ async def recover(cluster: Cluster, log: Log) -> None:
         await _resume(_join_plan(notes), joining, cluster, notes, log, state)
 
 
-async def _resume(
+async def _resume[C](
     plan: Plan[C], steps: C, cluster: Cluster, notes: dict[str, str], log: Log, state: State
 ) -> None:
     state = interrupted(plan, state, f"the {plan.kind} was interrupted, because pvedaemon ended")

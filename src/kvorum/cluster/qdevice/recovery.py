@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from typing import TypeVar
-
 from kvorum.cluster.qdevice.certificate import Request, Signed
 from kvorum.cluster.qdevice.changer import Changer, Log
 from kvorum.cluster.qdevice.removal import REMOVE, RemovalSteps
@@ -13,8 +11,6 @@ from kvorum.cluster.qdevice.store_changes import (
 )
 from kvorum.cluster.saga import Plan, State, carry_out, interrupted
 from kvorum.core.errors import KvorumError
-
-S = TypeVar("S", SetupSteps, RemovalSteps)
 
 
 async def recover(changer: Changer, log: Log) -> None:
@@ -34,7 +30,7 @@ async def recover(changer: Changer, log: Log) -> None:
             await _resume(REMOVE, RemovalSteps(changer, notes, log), state)
 
 
-async def _resume(plan: Plan[S], steps: S, state: State) -> None:
+async def _resume[S: (SetupSteps, RemovalSteps)](plan: Plan[S], steps: S, state: State) -> None:
     state = interrupted(
         plan, state, f"the {plan.kind} of the QDevice was interrupted, because pvedaemon ended"
     )

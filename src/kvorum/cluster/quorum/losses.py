@@ -7,7 +7,7 @@ group. For example, the single result "any 16 of 32" stands for 600 million sets
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 from kvorum.cluster.quorum.shape import DEVICE, Shape, Voter, has_quorum
 
@@ -26,7 +26,7 @@ class Choice(NamedTuple):
     names: tuple[str, ...]
 
 
-Sets: TypeAlias = tuple[tuple[Choice, ...], ...]
+type Sets = tuple[tuple[Choice, ...], ...]
 """Alternative sets of voters: the outer tuple means "or", and each inner tuple means "and"."""
 
 

@@ -10,7 +10,7 @@ Does no I/O.
 from __future__ import annotations
 
 from collections.abc import Collection, Mapping
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 WINDOW_S = 60.0
 """Seconds over which loss is counted."""
@@ -25,7 +25,7 @@ Corosync's token, which times out after 1 s.
 _MIN_PINGS = 30
 """The minimum number of pings needed to compute the loss. With fewer, one lost ping would weigh too much."""
 
-Key: TypeAlias = tuple[int, int]
+type Key = tuple[int, int]
 """A peer's node id and a link's number."""
 
 

@@ -10,7 +10,7 @@ import sys
 from collections.abc import Callable, Sequence
 from functools import wraps
 from pathlib import Path
-from typing import NoReturn, ParamSpec
+from typing import NoReturn
 
 import click
 
@@ -19,10 +19,8 @@ from kvorum.core.repeated_options import Group
 from kvorum.devtools.lab import needs, plan
 from kvorum.devtools.lab.client import Lab
 
-P = ParamSpec("P")
 
-
-def _report_errors(command: Callable[P, None]) -> Callable[P, None]:
+def _report_errors[**P](command: Callable[P, None]) -> Callable[P, None]:
     """Decorate a command, so that it prints an error of the lab as one sentence instead of a traceback."""
 
     @wraps(command)

@@ -137,7 +137,7 @@ def _open_proc_directory(init: int) -> Iterator[int]:
 
 def _enter_network(init: int) -> None:
     kernel.drop_clock_capability()
-    kernel.setns(init, kernel.CLONE_NEWNET)
+    os.setns(init, os.CLONE_NEWNET)
 
 
 def _pid_of_pidfd(descriptor: int) -> int:

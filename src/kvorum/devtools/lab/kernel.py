@@ -1,4 +1,4 @@
-"""Linux calls that Python 3.11 lacks: namespaces, mounts, the capability bounding set, and crypt(3)."""
+"""Linux calls that Python lacks: mounts, the capability bounding set, and crypt(3)."""
 
 from __future__ import annotations
 
@@ -8,9 +8,6 @@ import os
 import secrets
 from pathlib import Path
 
-CLONE_NEWNS = 0x00020000
-CLONE_NEWPID = 0x20000000
-CLONE_NEWNET = 0x40000000
 MS_REC = 0x4000
 MS_SLAVE = 0x80000
 MNT_DETACH = 2
@@ -26,19 +23,6 @@ def _check(result: int, action: str) -> None:
     if result != 0:
         number = ctypes.get_errno()
         raise OSError(number, f"{action}: {os.strerror(number)}")
-
-
-def unshare(flags: int) -> None:
-    """Move this process to new namespaces of the kinds in ``flags``. Raises ``OSError``."""
-    _check(_libc.unshare(flags), "unshare")
-
-
-def setns(descriptor: int, kinds: int) -> None:
-    """Enter the namespace that ``descriptor`` refers to (setns(2)).
-
-    If ``descriptor`` is a pidfd, ``kinds`` selects which of that process's namespaces to enter.
-    """
-    _check(_libc.setns(descriptor, kinds), "setns")
 
 
 def mount(source: str, target: Path, fs_type: str, flags: int = 0, options: str = "") -> None:

@@ -20,7 +20,6 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
-from typing import TypeAlias
 
 import pyfuse3
 import trio
@@ -28,11 +27,11 @@ import trio
 from kvorum.devtools.lab import lossy_backing
 from kvorum.devtools.lab.lossy_disk import Inode, LossyDisk
 
-Ino: TypeAlias = pyfuse3.InodeT
-Name: TypeAlias = pyfuse3.FileNameT
-Handle: TypeAlias = pyfuse3.FileHandleT
-Attr: TypeAlias = pyfuse3.EntryAttributes
-Ctx: TypeAlias = pyfuse3.RequestContext
+type Ino = pyfuse3.InodeT
+type Name = pyfuse3.FileNameT
+type Handle = pyfuse3.FileHandleT
+type Attr = pyfuse3.EntryAttributes
+type Ctx = pyfuse3.RequestContext
 
 _BLOCK_BYTES = 4096
 _FREE_FILES = 1 << 20

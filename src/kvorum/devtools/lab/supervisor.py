@@ -23,6 +23,7 @@ from collections.abc import Awaitable, Callable
 from functools import partial
 from pathlib import Path
 
+from kvorum.core import linux
 from kvorum.core.background import start_task
 from kvorum.core.cgroup import Cgroup
 from kvorum.core.errors import Conflict, KvorumError
@@ -90,7 +91,7 @@ class Supervisor:
                     group.create_task(
                         self._first_boot(name, self._roots[runtime.machine.kind], password_hash)
                     )
-        except ExceptionGroup as errors:  # not `except*`, where Python 3.11.2 wraps the raised error again
+        except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         self._is_up = True
 
@@ -252,7 +253,7 @@ class Supervisor:
 
     async def _enter(self, request: dict[str, object]) -> Answer:
         if request.get("machine") == "switch":
-            return {"cgroup": None}, [os.pidfd_open(os.getpid())]
+            return {"cgroup": None}, [linux.pidfd_open(os.getpid())]
         machine = self._find_container(request)
         name = machine.machine.name
         _require_running(machine)
@@ -261,7 +262,7 @@ class Supervisor:
             if machine.leader is None:
                 raise ProcessLookupError
             exec_group.create()
-            return {"cgroup": f"{name}/exec"}, [os.pidfd_open(machine.leader)]
+            return {"cgroup": f"{name}/exec"}, [linux.pidfd_open(machine.leader)]
         except (ProcessLookupError, FileNotFoundError):
             raise Conflict(f"{name} went down just now: try again when it runs") from None
 
@@ -397,7 +398,7 @@ def main() -> None:
         cgroup = Cgroup(Path(settings["cgroup"]) / "supervisor")
         cgroup.create()
         cgroup.join()
-        kernel.unshare(kernel.CLONE_NEWNS | kernel.CLONE_NEWNET | kernel.CLONE_NEWPID)
+        os.unshare(os.CLONE_NEWNS | os.CLONE_NEWNET | os.CLONE_NEWPID)
         init = os.fork()
         if init:
             places.record.write_text(json.dumps({**settings, "init": init}))

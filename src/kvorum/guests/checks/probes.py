@@ -7,7 +7,6 @@ import base64
 import contextlib
 import ipaddress
 from collections.abc import Sequence
-from typing import TypeVar
 
 import msgspec
 
@@ -28,7 +27,6 @@ from kvorum.guests.model.container_config.program_lines import CWD
 from kvorum.guests.model.running import Running
 from kvorum.guests.vm.machine.agent import AgentChannel
 
-T = TypeVar("T")
 DEADLINE_S = 20.0
 CONNECT_S = 5.0
 MAX_OUTPUT_BYTES = 4 << 20
@@ -61,7 +59,7 @@ class _Interface(msgspec.Struct, rename="kebab"):
     ip_addresses: list[_Address] = []
 
 
-async def ask(agent: AgentChannel, command: str, type: type[T], **arguments: object) -> T:
+async def ask[T](agent: AgentChannel, command: str, type: type[T], **arguments: object) -> T:
     """Returns an agent's answer as ``type``. Raises ``GuestError``."""
     answer = await agent.execute(command, {key.replace("_", "-"): each for key, each in arguments.items()})
     try:

@@ -13,7 +13,6 @@ from kvorum.core.keep.permit import Thing
 from kvorum.guests.model.claims import holder_of
 from kvorum.guests.model.config import GuestConfig
 from kvorum.guests.model.config.drives import is_cloudinit, owned
-from kvorum.guests.model.config.model import C
 from kvorum.guests.model.registry import Registry
 from kvorum.guests.model.running import LogLine
 from kvorum.guests.model.vm_config import VmConfig
@@ -22,7 +21,7 @@ from kvorum.storage import Storages
 from kvorum.storage.claims import VolumeNeeded
 
 
-async def applied(registry: Registry, storages: Storages, config: C, log_line: LogLine) -> C:
+async def applied[C: GuestConfig](registry: Registry, storages: Storages, config: C, log_line: LogLine) -> C:
     """Apply and save a guest's pending changes. Returns the new configuration.
 
     If a pending change destroys a disk, this function also removes the disk's volume. The volume stays as

@@ -18,7 +18,6 @@ from __future__ import annotations
 import contextlib
 import secrets
 from collections.abc import Collection, Mapping
-from typing import TypeAlias
 
 import msgspec
 
@@ -48,7 +47,7 @@ class DiskId(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
         return id == self.id if id else name != "" and name == self.name
 
 
-Ids: TypeAlias = Mapping[str, DiskId]
+type Ids = Mapping[str, DiskId]
 """The ids of a guest's disks, by volume id."""
 
 

@@ -5,7 +5,6 @@ from __future__ import annotations
 import ipaddress
 from itertools import takewhile
 from pathlib import Path
-from typing import TypeVar
 
 from kvorum.core import plain_text
 from kvorum.core.resolver import MAX_NAME_SERVERS, Resolver
@@ -24,8 +23,6 @@ UPSTREAM_FILES = (
 _TAILSCALE = ("100.100.100.100", "fd7a:115c:a1e0::53")
 """The addresses of Tailscale's resolver, which answers only on its own machine."""
 _MAX_BYTES = 1 << 16
-
-Config = TypeVar("Config", bound=GuestConfig)
 
 
 def node_dns() -> Resolver:
@@ -48,7 +45,7 @@ def name_servers(store: Store, config: GuestConfig) -> Resolver | None:
     return addresses.name_servers(store, config)
 
 
-def with_network_defaults(store: Store, config: Config) -> Config:
+def with_network_defaults[Config: GuestConfig](store: Store, config: Config) -> Config:
     """Returns a configuration whose cards have what their private networks give them by default."""
     if not store.names("sdn"):
         return config

@@ -25,7 +25,6 @@ from kvorum.guests.model import (
     windows_passwords,
 )
 from kvorum.guests.model.config import GuestConfig
-from kvorum.guests.model.config.model import C
 from kvorum.guests.model.config.references import distinct_references
 from kvorum.guests.model.configs import parse_config
 from kvorum.guests.model.container_config import ContainerConfig
@@ -236,7 +235,7 @@ class Registry:
         """Like ``config``, but also raises ``GuestError`` for a VM."""
         return self._config_as(ContainerConfig, vmid)
 
-    def _config_as(self, wanted: type[C], vmid: int) -> C:
+    def _config_as[C: GuestConfig](self, wanted: type[C], vmid: int) -> C:
         config = self._parsed.of(vmid, self.file(vmid, wanted.schema.type))
         if not isinstance(config, wanted):
             raise wrong_type(vmid, config.type)

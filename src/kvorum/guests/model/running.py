@@ -3,10 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Collection, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol
 
 from kvorum.guests.model.config import GuestConfig
-from kvorum.guests.model.config.model import C
 from kvorum.guests.model.status.crashes import Crash
 from kvorum.guests.model.status.statistics import GuestRecord
 
@@ -50,10 +49,7 @@ class Running(Protocol):
         """Let go of the guest, which continues to run."""
 
 
-R = TypeVar("R", bound=Running)
-
-
-class Runner(Protocol[C, R]):
+class Runner[C: GuestConfig, R: Running](Protocol):
     """Runs one type of guest. The manager holds the guest's mutex for a start, a shutdown and a resume.
 
     A start calls ``wake`` or else ``prepare``, the hook script, ``launch`` and ``boot``. Each may raise

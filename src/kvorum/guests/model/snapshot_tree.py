@@ -25,7 +25,6 @@ from kvorum.core.keep.permit import Thing
 from kvorum.guests.model.config import Disk, GuestConfig
 from kvorum.guests.model.config.document import RawLine
 from kvorum.guests.model.config.drives import is_disk_key, is_foreign, owned, parse_drives
-from kvorum.guests.model.config.model import C
 from kvorum.guests.model.config.pending import SECTION, Pending
 from kvorum.guests.model.config.reading import read
 from kvorum.guests.model.vm_config import Machine
@@ -192,6 +191,11 @@ class Snapshot:
         return {key: disk for key, disk in writable.items() if key not in self.disks}
 
     @property
+    def read_only_disks(self) -> dict[str, Disk]:
+        """The drives that were read-only. A rollback attaches them again, with their present content."""
+        return {key: disk for key, disk in parse_drives(self.settings).items() if is_never_written(key, disk)}
+
+    @property
     def excluded_disks(self) -> dict[str, Disk]:
         """The drives whose volumes the guest does not own. The snapshot does not include their content."""
         return _disks(self.vmid, self.settings, foreign=True)
@@ -247,7 +251,7 @@ def raw_lines(config: GuestConfig, name: str = "") -> tuple[RawLine, ...]:
     return tuple(line for section in sections for line in config.document.raw_lines(section))
 
 
-def with_raw_lines(config: C, raw: Iterable[RawLine], name: str = "") -> C:
+def with_raw_lines[C: GuestConfig](config: C, raw: Iterable[RawLine], name: str = "") -> C:
     """Returns a container's configuration with these ``lxc.*`` lines, in its main part or in a snapshot."""
     if not config.schema.has_raw_lines:
         return config
@@ -274,7 +278,7 @@ def _read(config: GuestConfig, name: str) -> Snapshot:
     return Snapshot(config.vmid, name, settings, notes, raw_lines(config, name))
 
 
-def with_snapshot(config: C, added: Snapshot) -> C:
+def with_snapshot[C: GuestConfig](config: C, added: Snapshot) -> C:
     """Returns the configuration with a snapshot that comes from a replica."""
     document = config.document.with_section(added.name, added.settings, added.description)
     return with_raw_lines(config.with_document(document), added.raw, added.name)
@@ -380,7 +384,9 @@ def rows(config: GuestConfig, digest: str, running: bool) -> list[Row]:
 # The configuration after each step
 
 
-def begun(config: C, name: str, taken_at: int, description: str, extra: Mapping[str, str] | None = None) -> C:
+def begun[C: GuestConfig](
+    config: C, name: str, taken_at: int, description: str, extra: Mapping[str, str] | None = None
+) -> C:
     """Returns the configuration for starting a new snapshot.
 
     The guest is locked, and the snapshot gets a section with ``snapstate: prepare``. ``extra`` adds settings
@@ -398,7 +404,7 @@ def begun(config: C, name: str, taken_at: int, description: str, extra: Mapping[
     return after.edit({"lock": Step.TAKE.lock})
 
 
-def taken(config: C, name: str, memory: Mapping[str, str]) -> C:
+def taken[C: GuestConfig](config: C, name: str, memory: Mapping[str, str]) -> C:
     """Returns the configuration with the snapshot marked as complete, and without the lock.
 
     ``memory`` contains the settings that describe the saved memory, such as ``vmstate``. It is empty for a
@@ -409,12 +415,14 @@ def taken(config: C, name: str, memory: Mapping[str, str]) -> C:
     return completed.edit({"parent": name}, _lock_keys(completed, Step.TAKE))
 
 
-def without_incomplete(config: C, name: str) -> C:
+def without_incomplete[C: GuestConfig](config: C, name: str) -> C:
     """Returns the configuration without an incomplete snapshot, and without the lock."""
     return _with_section(config, name, {}, "").edit({}, _lock_keys(config, Step.TAKE))
 
 
-def marked(config: C, name: str, step: Step, *, disks_only: bool = False, spared: Iterable[str] = ()) -> C:
+def marked[C: GuestConfig](
+    config: C, name: str, step: Step, *, disks_only: bool = False, spared: Iterable[str] = ()
+) -> C:
     """Returns the configuration with the guest locked and the snapshot's ``snapstate`` set.
 
     ``step`` is the operation that is about to begin: a deletion or a rollback. A rollback with ``disks_only``
@@ -431,7 +439,7 @@ def _settled(target: Snapshot) -> dict[str, str]:
     return {key: value for key, value in target.settings.items() if key not in ("snapstate", _SCOPE)}
 
 
-def unmarked(config: C, name: str) -> C:
+def unmarked[C: GuestConfig](config: C, name: str) -> C:
     """Returns the configuration in which no operation on a snapshot has begun."""
     target = snapshot(config, name)
     settings = _settled(target)
@@ -440,17 +448,17 @@ def unmarked(config: C, name: str) -> C:
     )
 
 
-def unlocked(config: C) -> C:
+def unlocked[C: GuestConfig](config: C) -> C:
     """Returns the configuration without the lock of a snapshot operation. ``snapstate`` is kept."""
     return config.edit({}, _lock_keys(config, *Step))
 
 
-def awake(config: C) -> C:
+def awake[C: GuestConfig](config: C) -> C:
     """Returns the configuration without the lock and the other settings of a hibernation."""
     return config.edit({}, (_HIBERNATION & config.settings.keys()) | {"lock"})
 
 
-def rolled_back(config: C, name: str, generation: str) -> C:
+def rolled_back[C: GuestConfig](config: C, name: str, generation: str) -> C:
     """Returns the configuration after a rollback, with the settings of the snapshot.
 
     Volumes that were added after the snapshot become ``unused``. The guest's notes, its unused volumes and
@@ -508,7 +516,7 @@ def overwritten(
     return {k: d for k, d in then if (d.file in attached and k not in spared) or not disks_only}
 
 
-def _with_disks_rolled_back(config: C, target: Snapshot, generation: str) -> C:
+def _with_disks_rolled_back[C: GuestConfig](config: C, target: Snapshot, generation: str) -> C:
     """Returns the configuration in which only the sizes of the disks are those of the snapshot."""
     written = disks_to_roll_back(config, target).values()
     sizes = {disk.file: disk.options["size"] for disk in written if "size" in disk.options}
@@ -533,7 +541,9 @@ def surviving(config: GuestConfig, missing: Collection[str]) -> dict[str, Snapsh
     return found
 
 
-def with_snapshots_of(before: GuestConfig, after: C, *, keeps_notes: bool, missing: Collection[str]) -> C:
+def with_snapshots_of[C: GuestConfig](
+    before: GuestConfig, after: C, *, keeps_notes: bool, missing: Collection[str]
+) -> C:
     """Returns a restored guest's configuration with the snapshots of the disks that it had before.
 
     With ``keeps_notes``, the guest keeps its notes too, because no snapshot could bring them back. The
@@ -564,14 +574,14 @@ def check_attaching(config: GuestConfig, changes: Mapping[str, str]) -> None:
             )
 
 
-def without_snapshots(config: C) -> C:
+def without_snapshots[C: GuestConfig](config: C) -> C:
     """Returns the configuration without the sections of its snapshots."""
     for name in names_of(config):
         config = _with_section(config, name, {}, "")
     return config
 
 
-def deleted(config: C, name: str, *, keeps_volumes: bool = True) -> C:
+def deleted[C: GuestConfig](config: C, name: str, *, keeps_volumes: bool = True) -> C:
     """Returns the configuration after the snapshot ``name`` is deleted.
 
     The snapshot's parent inherits the snapshot's children. Volumes that only this snapshot used become
@@ -593,7 +603,7 @@ def deleted(config: C, name: str, *, keeps_volumes: bool = True) -> C:
     return _with_unused(after, [disk for disk in own if disk.file not in referenced])
 
 
-def with_volumes_renamed(config: C, names: Mapping[str, str]) -> C:
+def with_volumes_renamed[C: GuestConfig](config: C, names: Mapping[str, str]) -> C:
     """Returns the configuration with other volumes in its snapshots. ``names`` maps old ids to new ones."""
     changes: dict[str, dict[str, str]] = {}
     for each in snapshots(config).values():
@@ -607,7 +617,7 @@ def with_volumes_renamed(config: C, names: Mapping[str, str]) -> C:
     return config.with_document(config.document.with_values(changes))
 
 
-def described(config: C, name: str, description: str) -> C:
+def described[C: GuestConfig](config: C, name: str, description: str) -> C:
     """Returns the configuration with new notes for a snapshot. With other notes, it no longer expires."""
     before = snapshot(config, name)
     settings = dict(before.settings)
@@ -650,7 +660,7 @@ def _is_left_out(vmid: int, disk: Disk) -> bool:
     return is_foreign(vmid, disk) or (disk.volume is None and not disk.flag("backup", True))
 
 
-def _with_section(config: C, name: str, settings: Mapping[str, str], description: str) -> C:
+def _with_section[C: GuestConfig](config: C, name: str, settings: Mapping[str, str], description: str) -> C:
     return config.with_document(
         config.document.with_section(name, dict(sorted(settings.items())), description)
     )
@@ -665,7 +675,7 @@ def _lock_keys(config: GuestConfig, *steps: Step) -> frozenset[str]:
     return frozenset({"lock"} if config.lock in {step.lock for step in steps} else ())
 
 
-def _with_unused(config: C, drives: Iterable[Disk]) -> C:
+def _with_unused[C: GuestConfig](config: C, drives: Iterable[Disk]) -> C:
     """Returns the configuration with an ``unusedN`` entry for the volume of each of these drives.
 
     Skips a volume if the guest does not own it, or if a setting already names it.

@@ -12,7 +12,6 @@ Only root can read the file. A password goes when no part of the configuration h
 from __future__ import annotations
 
 from collections.abc import Mapping
-from typing import TypeAlias
 
 import msgspec
 
@@ -24,7 +23,7 @@ from kvorum.store import Delete, Store, Write
 FOLDER = "priv/cloudinit"
 KEY = "cipassword"
 
-Passwords: TypeAlias = Mapping[str, str]
+type Passwords = Mapping[str, str]
 """Passwords in plain text, by their hashes."""
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Mapping
-from typing import Annotated, Any, ClassVar, TypeVar
+from typing import Annotated, Any, ClassVar
 
 from pydantic import (
     AfterValidator,
@@ -27,9 +27,6 @@ from kvorum.guests.model.registry import Registry
 from kvorum.guests.model.vm_config.meanings import meaning
 from kvorum.guests.model.vm_config.options import SCHEMA
 from kvorum.store import Store
-
-P = TypeVar("P", bound=Parameters)
-
 
 VmidList = Annotated[tuple[Vmid, ...], Field(fail_fast=True), BeforeValidator(split_each)]
 """A parameter that lists guest ids. Clients can separate the ids by commas, or repeat the parameter."""
@@ -149,7 +146,9 @@ def own_names(base: type[Parameters]) -> frozenset[str]:
     return frozenset(field.alias or name for name, field in base.model_fields.items())
 
 
-def with_settings(base: type[P], schema: Schema = SCHEMA, meaning: Callable[[str], str] = meaning) -> type[P]:
+def with_settings[P: Parameters](
+    base: type[P], schema: Schema = SCHEMA, meaning: Callable[[str], str] = meaning
+) -> type[P]:
     """Add a parameter for every setting (``cores``, ``scsi0``, ``net0``, …) to the parameters of ``base``."""
     fields: dict[str, Any] = {}
     for key in schema.names():

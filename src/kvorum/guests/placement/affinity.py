@@ -15,11 +15,8 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from kvorum.guests.placement.model import Tenant
-
-T = TypeVar("T", bound=Tenant)
 
 
 @dataclass(frozen=True, slots=True)
@@ -101,7 +98,7 @@ def group_rules(groups: Iterable[Group], resources: Iterable[Tenant]) -> list[No
     ]
 
 
-def obey_group(resource: T, groups: Mapping[str, Group]) -> T:
+def obey_group[T: Tenant](resource: T, groups: Mapping[str, Group]) -> T:
     """Returns the resource, with failback disabled if its group has ``nofailback``."""
     group = groups.get(resource.group)
     return resource if group is None or group.failback else replace(resource, failback=False)

@@ -12,6 +12,7 @@ import secrets
 from collections.abc import AsyncIterator, Mapping
 from typing import IO, Any
 
+from kvorum.core import linux
 from kvorum.core.guest_errors import GuestError, QmpError
 from kvorum.guests.qemu import block_nodes
 from kvorum.guests.qemu.qmp import Monitor
@@ -106,7 +107,7 @@ async def _carrier(monitor: Monitor, file: IO[bytes]) -> AsyncIterator[str]:
 
 
 def _in_memory(content: bytes) -> IO[bytes]:
-    file = os.fdopen(os.memfd_create("bitmap"), "r+b")
+    file = os.fdopen(linux.memfd_create("bitmap"), "r+b")
     file.write(content)
     file.flush()
     return file

@@ -23,6 +23,7 @@ from pathlib import Path
 
 import psutil
 
+from kvorum.core import linux
 from kvorum.core.guest_errors import GuestError, StartFailed
 from kvorum.core.programs import BlockingProcess
 from kvorum.core.small_files import text_in
@@ -68,7 +69,7 @@ class Process:
         Raises ``StartFailed`` if the program does not exist or can't be run.
         """
         pid = await asyncio.to_thread(_spawn, arguments, descriptors, log, identity)
-        return cls(pid, os.pidfd_open(pid), log)
+        return cls(pid, linux.pidfd_open(pid), log)
 
     @classmethod
     def start_below_kernel(
@@ -89,7 +90,7 @@ class Process:
             pid = pool.submit(spawn).result()
         with contextlib.suppress(OSError):
             Path(f"/proc/{pid}/oom_score_adj").write_text("-1000")
-        return cls(pid, os.pidfd_open(pid), log)
+        return cls(pid, linux.pidfd_open(pid), log)
 
     @classmethod
     def attach(cls, pid: int, started: int, log: Path) -> Process | None:
@@ -98,7 +99,7 @@ class Process:
         Returns ``None`` if the process has ended, even if another process now has its pid.
         """
         try:
-            pidfd = os.pidfd_open(pid)
+            pidfd = linux.pidfd_open(pid)
         except OSError:
             return None
         if start_time(pid) != started:
@@ -110,7 +111,7 @@ class Process:
         """Send a signal to the process. Does nothing if it has ended, even if its pid has been reused."""
         if self._pidfd >= 0:
             with contextlib.suppress(ProcessLookupError):
-                signal.pidfd_send_signal(self._pidfd, number)
+                linux.pidfd_send_signal(self._pidfd, number)
 
     async def wait(self, deadline_s: float) -> bool:
         """Wait for the end of the process. Returns whether it ended within the deadline."""
@@ -154,7 +155,7 @@ class Process:
 
     def _on_exit(self) -> None:
         with contextlib.suppress(ChildProcessError):
-            result = os.waitid(os.P_PIDFD, self._pidfd, os.WEXITED | os.WNOHANG)
+            result = os.waitid(linux.P_PIDFD, self._pidfd, os.WEXITED | os.WNOHANG)
             if result is not None:
                 self.status = result.si_status if result.si_code == os.CLD_EXITED else -result.si_status
         self.detach()
@@ -248,9 +249,9 @@ def left_over(proc: Path = Path("/proc"), daemon_pid: int = 0) -> list[int]:
 def end(pid: int) -> None:
     """Kill a process that is not our child, and wait up to 10 s for it to exit."""
     with contextlib.suppress(ProcessLookupError):
-        descriptor = os.pidfd_open(pid)
+        descriptor = linux.pidfd_open(pid)
         try:
-            signal.pidfd_send_signal(descriptor, signal.SIGKILL)
+            linux.pidfd_send_signal(descriptor, signal.SIGKILL)
             select.select([descriptor], [], [], 10.0)
         finally:
             os.close(descriptor)

@@ -18,7 +18,7 @@ import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Mapping
 from pathlib import Path
 from types import MappingProxyType
-from typing import Any, TypeAlias
+from typing import Any
 
 from kvorum.api.declaration import TaskLog
 from kvorum.core import clock
@@ -32,7 +32,7 @@ from kvorum.storage import StorageKind
 from kvorum.storage.images.operations import convert_range
 from kvorum.storage.images.protocol import has_file
 
-Seed: TypeAlias = Callable[[Mapping[str, str]], Awaitable[None]]
+type Seed = Callable[[Mapping[str, str]], Awaitable[None]]
 """Copies the data of some disks. It gets their block nodes, by key."""
 
 FROM_BYTES = 64 << 20

@@ -15,7 +15,6 @@ import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 
@@ -109,7 +108,7 @@ class LogText(msgspec.Struct, frozen=True, tag="told"):
     cause: Cause | None = None
 
 
-Message: TypeAlias = Need | Subscribe | Grant | SeenHeartbeat | Counting | LogText
+type Message = Need | Subscribe | Grant | SeenHeartbeat | Counting | LogText
 _DECODER: msgspec.json.Decoder[Message] = msgspec.json.Decoder(Message)
 
 

@@ -13,7 +13,6 @@ from __future__ import annotations
 import functools
 from collections.abc import Callable
 from dataclasses import dataclass, replace
-from typing import TypeVar
 
 from kvorum.cluster.votes import taken_from_ha
 from kvorum.core.error_codes import ErrorCode
@@ -33,8 +32,6 @@ from kvorum.store import (
 )
 
 COMMANDS = "ha/crm_commands"
-
-T = TypeVar("T")
 
 
 @dataclass(slots=True)
@@ -93,7 +90,7 @@ def parse_record(file: File | None) -> ManagerStatus:
         raise KvorumError(f"Can't read the record of the HA manager: {error}") from None
 
 
-async def change(
+async def change[T](
     store: Store, edit: Callable[[Draft], T], *, who: str, path: str = "", digest: str | None = None
 ) -> T:
     """Apply ``edit`` to the current HA files, and write all its changes in one transaction.

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, replace
-from typing import Generic, TypeVar
 
 from kvorum.core import ids, property_string
 from kvorum.core.entry_checks import BOOLEAN, DISABLE, Guard, Guards, corrections, no_value, read_as
@@ -64,8 +63,6 @@ _GUARDS = Guards(
 )
 _NOUNS = {RESOURCES: "resource", RULES: "ha rule", GROUPS: "ha group", FENCING: "entry"}
 """The words after "no such". Terraform's providers recognize a missing object by this beginning."""
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -142,7 +139,7 @@ class HaFile:
 
 
 @dataclass(frozen=True, slots=True)
-class Found(Generic[T]):
+class Found[T]:
     """The result of reading an HA file: its usable entries by name, and the mistakes that were found."""
 
     entries: Mapping[str, T]
@@ -277,10 +274,10 @@ class _SectionReader:
         return frozenset(members(self._section))
 
 
-_Reader = Callable[[Section, _SectionReader], T | None]
+type _Reader[T] = Callable[[Section, _SectionReader], T | None]
 
 
-def _read(file: HaFile, reader: _Reader[T]) -> Found[T]:
+def _read[T](file: HaFile, reader: _Reader[T]) -> Found[T]:
     entries: dict[str, T] = {}
     lines: dict[str, int] = {}
     problems = list(file.file.problems)

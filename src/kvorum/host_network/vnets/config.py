@@ -8,7 +8,6 @@ from __future__ import annotations
 import enum
 import json
 from collections.abc import Callable, Mapping
-from typing import TypeAlias
 
 from kvorum.core import property_string
 from kvorum.core.entry_checks import FLAG, Key, is_near_miss, one_of
@@ -25,7 +24,7 @@ _OURS = "kvorum"
 Its value is 2 since zones need ``peers`` to span public addresses.
 """
 
-Options: TypeAlias = Mapping[str, str]
+type Options = Mapping[str, str]
 """The options of one entry, and its ``type``."""
 
 
@@ -42,7 +41,7 @@ class Kind(enum.StrEnum):
         return f"sdn/{self}s.cfg"
 
 
-Entries: TypeAlias = Mapping[Kind, Mapping[str, Options]]
+type Entries = Mapping[Kind, Mapping[str, Options]]
 NOTHING: Entries = {kind: {} for kind in Kind}
 
 

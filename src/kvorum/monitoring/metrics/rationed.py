@@ -4,16 +4,13 @@ from __future__ import annotations
 
 import time
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 SHARE = 0.001
 """A result that took 1 ms of processor time is kept for 1 s."""
 MAX_AGE_S = 60.0
 
-V = TypeVar("V")
 
-
-class Rationed(Generic[V]):
+class Rationed[V]:
     """Holds one result. On a node with few guests it expires before the next reading."""
 
     def __init__(self, clock: Callable[[], float]) -> None:

@@ -14,7 +14,7 @@ import zlib
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
-from typing import NamedTuple, TypeAlias
+from typing import NamedTuple
 
 import msgspec
 from msgspec.structs import replace
@@ -29,7 +29,7 @@ KEYS = ("backup-lists", *(f"backup-lists-{number}" for number in range(2, 9)))
 _LAST_TIME = 1 << 36
 """Anybody who writes to a storage can give a file any time. Later ones are beyond the calendar."""
 
-Published: TypeAlias = tuple[tuple[str, bytes], ...]
+type Published = tuple[tuple[str, bytes], ...]
 """All published values, each with its node."""
 
 

@@ -13,7 +13,6 @@ import contextlib
 import time
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import Generic, TypeVar
 
 from kvorum.api.tasks import scheduler
 from kvorum.backup.jobs import backup_jobs, coverage, overdue
@@ -46,10 +45,8 @@ _BATCH = 50
 _COSTLY_S, _KEPT_TIMES, _MAX_KEPT_S = 0.1, 20, 15.0
 """A result that took this much processor time is kept for a multiple of that time, up to a limit."""
 
-V = TypeVar("V")
 
-
-class _Kept(Generic[V]):
+class _Kept[V]:
     """Keeps a costly result for a while, so that many open pages can't keep a daemon busy."""
 
     def __init__(self) -> None:

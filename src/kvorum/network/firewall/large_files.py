@@ -16,11 +16,9 @@ import threading
 import weakref
 from collections.abc import Callable, Hashable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.core.memo import TextMemo
-
-T = TypeVar("T")
 
 _WORKER = ThreadPoolExecutor(1, "firewall")
 """Each further busy thread would make the event loop wait longer for the interpreter."""
@@ -29,7 +27,7 @@ _PORTION = 4000
 _KEPT_TEXTS, _KEPT_CHARACTERS, _SHORT_CHARACTERS = 16, 5 << 19, 2000
 
 
-async def in_worker(work: Callable[[], T]) -> T:
+async def in_worker[T](work: Callable[[], T]) -> T:
     """Returns the result of ``work``, which may read single files of the store, but must not list it."""
     return await asyncio.get_running_loop().run_in_executor(_WORKER, work)
 
@@ -39,14 +37,14 @@ def queue(*name: Hashable) -> asyncio.Lock:
     return _queues.setdefault((asyncio.get_running_loop(), *name), asyncio.Lock())
 
 
-def ordered(items: Sequence[T]) -> Iterable[T]:
+def ordered[T](items: Sequence[T]) -> Iterable[T]:
     """Like ``sorted``, but lets other threads run."""
     portions: list[Any] = [items[start : start + _PORTION] for start in range(0, len(items), _PORTION)]
     runs = [sorted(portion) for portion in portions]
     return runs[0] if len(runs) == 1 else heapq.merge(*runs)
 
 
-class Remembered(TextMemo[T]):
+class Remembered[T](TextMemo[T]):
     """Caches a parser's results for the latest long texts. Threads that ask at once share one run."""
 
     def __init__(self, parse: Callable[..., T]) -> None:

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
-from typing import TypeVar
 
 from kvorum.core.memo import MemoEach
 from kvorum.network.firewall import options
@@ -28,7 +27,6 @@ from kvorum.network.firewall.resolve import resolve_cluster, resolve_guest, reso
 from kvorum.network.firewall.vnet_sets import Lookup, Named, mentions, no_sets
 
 OWN_FILE = "host.fw"
-F = TypeVar("F", ClusterFirewall, HostFirewall, GuestFirewall)
 _LEVELS = {ClusterFirewall: Level.CLUSTER, HostFirewall: Level.HOST, GuestFirewall: Level.GUEST}
 
 
@@ -102,7 +100,9 @@ class Chooser:
         def named(text: str) -> Named:
             return tuple((name, sets(name)) for name in self._mentions.of(text, None))
 
-        def pick(path: str, text: str, earlier: str | None, read: Callable[[str], F]) -> tuple[F, str]:
+        def pick[F: (ClusterFirewall, HostFirewall, GuestFirewall)](
+            path: str, text: str, earlier: str | None, read: Callable[[str], F]
+        ) -> tuple[F, str]:
             file = read(text)
             if _is_good(file) or earlier is None:
                 return file, text

@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
-from typing import TypeVar
 
 from kvorum.core import clock
 from kvorum.core.errors import DeadlineExceeded, KvorumError
@@ -29,7 +28,6 @@ from kvorum.storage import identities
 from kvorum.storage.statistics import read_records as read_storages
 from kvorum.store import Store
 
-T = TypeVar("T")
 log = logging.getLogger(__name__)
 
 MAX_CPU_FRACTION = 0.01
@@ -166,7 +164,7 @@ class Recorder:
                 discard = partial(self._databases.discard_older, GUEST, vmid, since)
                 await self._in_thread(self._run_logging_errors, discard)
 
-    async def _read(self, function: Callable[[], T]) -> T:
+    async def _read[T](self, function: Callable[[], T]) -> T:
         try:
             async with asyncio.timeout(READ_DEADLINE_S):
                 return await self._in_thread(function)
@@ -214,7 +212,7 @@ class Recorder:
                 log.warning("history: %s", error)
             self._last_error = str(error)
 
-    async def _in_thread(self, function: Callable[..., T], *arguments: object) -> T:
+    async def _in_thread[T](self, function: Callable[..., T], *arguments: object) -> T:
         return await asyncio.get_running_loop().run_in_executor(self._thread, function, *arguments)
 
 

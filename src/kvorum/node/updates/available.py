@@ -11,7 +11,7 @@ import contextlib
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import NotRequired, TypeAlias, TypedDict
+from typing import NotRequired, TypedDict
 
 from kvorum.core.errors import KvorumError
 from kvorum.node.updates.apt import SIMULATE, Apt
@@ -21,7 +21,7 @@ from kvorum.node.updates.plan import Change, Plan
 SOURCES = ("var/lib/apt/lists", "var/lib/apt/extended_states", "var/lib/dpkg/status", "etc/apt")
 """The paths that the list of updates depends on: available packages, installed packages, apt's settings."""
 
-State: TypeAlias = tuple[tuple[str, int, int], ...]
+type State = tuple[tuple[str, int, int], ...]
 """The path, size and modification time of each file in ``SOURCES``, used to detect changes."""
 
 

@@ -7,7 +7,6 @@ deleted only with ``force``.
 from __future__ import annotations
 
 import contextlib
-from typing import TypeAlias
 
 from kvorum.api.declaration import TaskLog
 from kvorum.core.ids import VolumeId
@@ -26,7 +25,7 @@ from kvorum.replication.transfer.replicas import ReplicationError
 from kvorum.replication.transfer.target import Receiver
 from kvorum.storage import Storages
 
-Deletable: TypeAlias = KeptCopy | Replica | LastState
+type Deletable = KeptCopy | Replica | LastState
 """One copy, a replica with all its restore points, or the record of a last state whose volumes are gone."""
 
 

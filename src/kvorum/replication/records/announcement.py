@@ -10,7 +10,6 @@ import functools
 import itertools
 import zlib
 from collections.abc import Collection, Iterable, Mapping
-from typing import TypeAlias
 
 import msgspec
 
@@ -28,7 +27,7 @@ MAX_REFUSALS, MAX_REASON = 100, 250
 KEYS = (KEY, *(f"{KEY}-{number}" for number in range(2, 9)))
 EMPTY = zlib.compress(msgspec.msgpack.encode([]))
 
-Published: TypeAlias = tuple[tuple[str, bytes], ...]
+type Published = tuple[tuple[str, bytes], ...]
 """All published values, each with its node."""
 
 

@@ -16,7 +16,7 @@ from __future__ import annotations
 import itertools
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from enum import Enum
-from typing import Protocol, TypeAlias
+from typing import Protocol
 
 import msgspec
 
@@ -37,7 +37,7 @@ ASIDE = 900
 """The lowest job number for a replica that is set aside."""
 NO_JOB = "-"
 """Stands for the job of a point that stays until a user deletes it."""
-Labels: TypeAlias = Mapping[str, str]
+type Labels = Mapping[str, str]
 """The guest's snapshots that one volume has: the label of each (see ``carried``), by name."""
 
 

@@ -4,12 +4,10 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Awaitable, Callable
-from typing import TypeVar
 
 from kvorum.api.declaration import TaskLog
 from kvorum.core.guest_errors import GuestLocked
 
-T = TypeVar("T")
 PLACES = 8
 LARGE_BYTES = 1 << 30
 
@@ -27,7 +25,7 @@ class Places:
         """The jobs within ``run``."""
         self.waiting = set[str]()
 
-    async def run(self, job: str, log: TaskLog, attempt: Callable[[], Awaitable[T]]) -> T:
+    async def run[T](self, job: str, log: TaskLog, attempt: Callable[[], Awaitable[T]]) -> T:
         """Carry out a job's run. If it gets no place, wait for one, and begin the run again."""
         self._has_place[job] = False
         try:

@@ -8,7 +8,7 @@ import errno
 from collections import Counter
 from collections.abc import Awaitable, Callable, Coroutine, Mapping, Sequence
 from functools import partial
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -26,7 +26,6 @@ from kvorum.storage.model import StorageStatus
 from kvorum.storage.space import Statuses, guarded, shortage
 from kvorum.store import Store
 
-T = TypeVar("T")
 SAMPLES = 256
 
 
@@ -72,7 +71,7 @@ class Room:
         """Ask the target for its free space again. Raises ``KvorumError``."""
         self._space = msgspec.convert(await self._call("space"), dict[str, StorageStatus]) or self._space
 
-    async def guard(self, work: Coroutine[Any, Any, T]) -> T:
+    async def guard[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Carry out a transfer. Raises ``NoSpace`` as soon as a storage is down to its reserve.
 
         The target then frees what the run has written.

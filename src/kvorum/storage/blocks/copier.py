@@ -17,11 +17,10 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Sequenc
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import NamedTuple, TypeVar
+from typing import NamedTuple
 
 from kvorum.storage.blocks.nbd import Extent, NbdClient
 
-T = TypeVar("T")
 PIECE_BYTES = 1 << 20
 WRITES = 8
 """The number of writes that a ``Writer`` has in flight."""
@@ -191,7 +190,7 @@ def copy_ranges(
             destination.finish()
 
 
-def own_thread(work: Callable[[], T]) -> asyncio.Future[T]:
+def own_thread[T](work: Callable[[], T]) -> asyncio.Future[T]:
     """Start long work in a new thread. In the event loop's small pool, it would hold up other operations."""
     thread = ThreadPoolExecutor(1, "blocks")
     try:

@@ -6,12 +6,9 @@ import asyncio
 import concurrent.futures
 import threading
 from collections.abc import Callable
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-async def in_own_thread(function: Callable[[], T]) -> T:
+async def in_own_thread[T](function: Callable[[], T]) -> T:
     """Returns the function's result. After a cancellation, the thread runs on and its result is dropped."""
     future = concurrent.futures.Future[T]()
     future.set_running_or_notify_cancel()

@@ -12,13 +12,10 @@ import threading
 import time
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
-class ProbeResult(Generic[T]):
+class ProbeResult[T]:
     """The result of a probe: the last known value, its age in seconds, and the error if this probe failed."""
 
     value: T | None
@@ -26,7 +23,7 @@ class ProbeResult(Generic[T]):
     error: str = ""
 
 
-class Probe(Generic[T]):
+class Probe[T]:
     """Uses a thread to run a function that may hang, and remembers the function's last result."""
 
     def __init__(self, name: str, function: Callable[[], T], timeout_message: str = "") -> None:

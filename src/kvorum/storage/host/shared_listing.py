@@ -5,12 +5,9 @@ from __future__ import annotations
 import asyncio
 import itertools
 from collections.abc import Awaitable, Callable
-from typing import Generic, TypeVar
-
-T = TypeVar("T")
 
 
-class SharedListing(Generic[T]):
+class SharedListing[T]:
     """Runs one listing at a time. All callers that arrive meanwhile share the next one.
 
     So each caller sees all changes that were made before its call.

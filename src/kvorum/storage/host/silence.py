@@ -6,7 +6,7 @@ import asyncio
 import time
 from collections.abc import Coroutine, Sequence
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.core import clock
 from kvorum.core.reconciler import until
@@ -20,10 +20,9 @@ UNRESPONSIVE_TIMEOUT_S = 60.0
 """How long a file system may be unresponsive before the work on it is cancelled."""
 CLEANUP_TIMEOUT_S = 15.0
 """How long cancelled work may take to clean up."""
-T = TypeVar("T")
 
 
-async def run_with_watchdog(watchdog: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T]) -> T:
+async def run_with_watchdog[T](watchdog: Coroutine[Any, Any, str], work: Coroutine[Any, Any, T]) -> T:
     """Await ``work`` and return its result, unless the storage stops answering first.
 
     ``watchdog`` is a coroutine that watches the storage. If the storage stops answering, ``watchdog`` returns

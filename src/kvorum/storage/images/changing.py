@@ -12,20 +12,18 @@ import os
 import stat
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import Generic, TypeVar
 
 from kvorum.storage.errors import StorageError
 from kvorum.storage.images import qcow2_snapshots
 from kvorum.storage.images.delegations import open_to_read
 
-T = TypeVar("T")
 ATTEMPTS = 50
 TIMEOUT_S = 5.0
 """The call may have failed because the image's file system no longer answers."""
 _HEAD_BYTES, _IMAGES = 64 << 10, 256
 
 
-class LastLooks(Generic[T]):
+class LastLooks[T]:
     """Keeps what was last read about each image. One task often asks several times, at 40 ms a call."""
 
     def __init__(self) -> None:
@@ -57,7 +55,7 @@ def _fingerprint(path: Path) -> object | None:
     return place, facts.st_mtime_ns, facts.st_ctime_ns, head, qcow2_snapshots.table(path)
 
 
-async def despite_new_snapshots(
+async def despite_new_snapshots[T](
     path: Path, read: Callable[[], Awaitable[T]], is_suspect: Callable[[T | StorageError], bool]
 ) -> T:
     """Returns the result of ``read``, or raises its error.

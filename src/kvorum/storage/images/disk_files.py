@@ -40,13 +40,8 @@ def make_folder(folder: Path) -> None:
 
 
 def in_folders(images: Path, names: str, vmid: int | None = None) -> Iterator[Path]:
-    """Yields the files that match the pattern ``names``, in the folders of all guests or of one.
-
-    A folder vanishes with its last disk. One ``glob`` over both levels would then fail before Python 3.12.
-    """
-    for folder in images.glob("[0-9]*" if vmid is None else str(vmid)):
-        with contextlib.suppress(FileNotFoundError):
-            yield from folder.glob(names)
+    """Yields the files that match the pattern ``names``, in the folders of all guests or of one."""
+    return images.glob(f"{'[0-9]*' if vmid is None else vmid}/{names}")
 
 
 def rename(old: Path, new: Path) -> None:

@@ -6,7 +6,6 @@ import os
 import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field
-from typing import TypeVar
 
 from kvorum.core.error_codes import CodedWarning, ErrorCode
 from kvorum.core.errors import ParameterError
@@ -18,7 +17,6 @@ from kvorum.storage.kinds.pbs.settings import KEY, MASTER_KEY
 from kvorum.storage.kinds.pbs.storage import PbsStorage
 from kvorum.store import Edit, Store
 
-T = TypeVar("T")
 KEYS = (KEY, MASTER_KEY)
 """The parameters whose values must not reach storage.cfg."""
 
@@ -123,7 +121,7 @@ def plain_again(store: Store, entry: StorageEntry) -> list[str]:
     ]
 
 
-def _parsed(parse: Callable[[str], T], given: Mapping[str, str], key: str) -> T:
+def _parsed[T](parse: Callable[[str], T], given: Mapping[str, str], key: str) -> T:
     try:
         return parse(given[key])
     except ValueError as error:

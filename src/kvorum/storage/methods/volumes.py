@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import re
 from collections.abc import Awaitable, Callable
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 from pydantic import Field
@@ -56,7 +56,6 @@ from kvorum.storage.roles.allocation import Allocation
 from kvorum.storage.roles.backups import Backups, reclaim
 from kvorum.storage.storages import Storages
 
-T = TypeVar("T")
 _CHECK_S = 10.0
 _CONTENT = "/nodes/{node}/storage/{storage}/content"
 _VOLUME = f"{_CONTENT}/{{volume}}"
@@ -323,7 +322,7 @@ async def copy(ctx: Context, p: CopyParameters) -> Work:
     commands=(Command("pvesm free", "volume"),),
     affects=Affects(SubjectType.VOLUME, "{volume}"),
 )
-async def free(ctx: Context, p: FreeParameters) -> Work:
+async def free[T](ctx: Context, p: FreeParameters) -> Work:
     """Remove a volume and its snapshots from a storage.
     Kvorum refuses this for a protected backup, and for a disk that anything still needs: a VM, a snapshot, a
     linked clone, a replica or a task.

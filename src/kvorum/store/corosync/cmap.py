@@ -9,13 +9,13 @@ from __future__ import annotations
 import enum
 import struct
 from collections.abc import Callable, Iterator
-from typing import Any, TypeAlias
+from typing import Any
 
 from kvorum.store.corosync.errors import CorosyncError, CorosyncNotFound
 from kvorum.store.corosync.handle import Handle
 from kvorum.store.corosync.native.library import ffi
 
-Value: TypeAlias = int | float | str | bytes
+type Value = int | float | str | bytes
 
 _KEY_MAX_BYTES = 255
 _TRACK_DELETE, _TRACK_MODIFY, _TRACK_ADD, _TRACK_PREFIX = 1, 2, 4, 8

@@ -13,12 +13,10 @@ from __future__ import annotations
 import contextlib
 import threading
 from collections.abc import Callable, Iterator
-from typing import TypeVar, cast
+from typing import cast
 
 from kvorum.store.corosync.errors import CorosyncGone
 from kvorum.store.corosync.handle import Handle
-
-H = TypeVar("H", bound=Handle)
 
 _lock = threading.RLock()
 _handles: dict[object, Handle] = {}
@@ -27,7 +25,7 @@ _keepers: list[None] = []
 
 
 @contextlib.contextmanager
-def connected(open_handle: Callable[[], H]) -> Iterator[H]:
+def connected[H: Handle](open_handle: Callable[[], H]) -> Iterator[H]:
     """Yields the handle of ``open_handle``, after running its callbacks. Raises ``CorosyncError``."""
     if not _keepers:
         with open_handle() as own:

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field, replace
-from typing import TypeAlias
 
 from kvorum.core.errors import KvorumError
 from kvorum.core.plain_text import BYTE_ORDER_MARK, lines, visible
@@ -139,7 +138,7 @@ class Section:
         return replace(self, items=tuple(item for item in self.items if item is not old))
 
 
-Item: TypeAlias = Note | Entry | Section
+type Item = Note | Entry | Section
 
 
 def parse(text: str) -> Section:

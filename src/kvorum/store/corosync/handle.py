@@ -13,7 +13,7 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable
-from typing import TYPE_CHECKING, Any, ClassVar, Self, TypeVar
+from typing import TYPE_CHECKING, Any, ClassVar, Self
 
 from kvorum.store.corosync.errors import CorosyncBusy, CorosyncError, CorosyncGone, error_of
 from kvorum.store.corosync.native.library import (
@@ -29,8 +29,6 @@ from kvorum.store.corosync.native.library import (
 if TYPE_CHECKING:
     import asyncio
 
-T = TypeVar("T")
-H = TypeVar("H", bound="Handle")
 
 DISPATCH_BATCH = 64
 """The maximum number of messages to dispatch in one turn of the event loop.
@@ -139,7 +137,7 @@ class Handle:
         except CorosyncGone as error:
             raise self._mark_gone(error) from None
 
-    async def _retry_while_busy(self, attempt: Callable[[], T], timeout: float) -> T:
+    async def _retry_while_busy[T](self, attempt: Callable[[], T], timeout: float) -> T:
         """Retry ``attempt`` while Corosync is busy, and return its result.
 
         The pause between attempts doubles from 2 ms up to 100 ms. An event from Corosync ends a pause early.
@@ -229,7 +227,7 @@ class Handle:
             event.set()
 
 
-async def open_with_retry(open_handle: Callable[[], H], *, timeout: float) -> H:
+async def open_with_retry[H: "Handle"](open_handle: Callable[[], H], *, timeout: float) -> H:
     """Open a handle, and retry until Corosync accepts connections.
 
     This has to poll, because no event announces that Corosync is ready. After ``timeout`` seconds, the last

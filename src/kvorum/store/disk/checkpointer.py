@@ -12,7 +12,6 @@ import sqlite3
 import threading
 from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
 
 from kvorum.core import malloc_trim
 from kvorum.store.disk.database import Database, Entry, journal_path
@@ -43,8 +42,8 @@ _FSYNC_ERRORS = (sqlite3.SQLITE_IOERR_FSYNC, sqlite3.SQLITE_IOERR_DIR_FSYNC)
 These errors are fatal, because the kernel may have dropped any of the unwritten data.
 """
 
-Settled: TypeAlias = concurrent.futures.Future[None]
-Batch: TypeAlias = list[Entry]
+type Settled = concurrent.futures.Future[None]
+type Batch = list[Entry]
 
 
 class _Close:
@@ -140,7 +139,7 @@ class Checkpointer:
 
     def settle(self) -> Settled:
         """Returns a future that completes when all records queued so far are in the database."""
-        future = Settled()
+        future: Settled = concurrent.futures.Future()
         self._submit_batch()
         self._queue.put(future)
         return future

@@ -18,7 +18,6 @@ import sqlite3
 import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -52,7 +51,7 @@ class DatabaseError(KvorumError):
     """The database can't be used. The message names the file."""
 
 
-Entry: TypeAlias = tuple[int, Record]
+type Entry = tuple[int, Record]
 """A record with its sequence number in the journal."""
 
 _encoder = msgspec.msgpack.Encoder()

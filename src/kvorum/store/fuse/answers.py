@@ -11,16 +11,14 @@ import functools
 import inspect
 import logging
 from collections.abc import Awaitable, Callable
-from typing import Any, TypeVar
+from typing import Any
 
 import pyfuse3
 
 log = logging.getLogger(__name__)
 
-Handlers = TypeVar("Handlers", bound=type[pyfuse3.Operations])
 
-
-def eio_on_exception(handlers: Handlers) -> Handlers:
+def eio_on_exception[Handlers: type[pyfuse3.Operations]](handlers: Handlers) -> Handlers:
     """Class decorator that turns unexpected exceptions of all request handlers into EIO."""
     for name, original in vars(pyfuse3.Operations).items():
         handler = getattr(handlers, name)

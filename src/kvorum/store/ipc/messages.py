@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable
-from typing import TypeAlias, get_args
+from typing import Any, get_args
 
 import msgspec
 
@@ -158,8 +158,8 @@ class Holders(msgspec.Struct, frozen=True, array_like=True, tag=9):
     owners: dict[str, str]
 
 
-ClientMessage: TypeAlias = Hello | Transact | PublishValue | Adopt | ReadHistory | Hold | ReadRevisions
-ServerMessage: TypeAlias = Welcome | Snapshot | Changes | Members | Value | Reply | History | Leased | Holders
+type ClientMessage = Hello | Transact | PublishValue | Adopt | ReadHistory | Hold | ReadRevisions
+type ServerMessage = Welcome | Snapshot | Changes | Members | Value | Reply | History | Leased | Holders
 
 _encoder = msgspec.msgpack.Encoder()
 client_decoder: msgspec.msgpack.Decoder[ClientMessage] = msgspec.msgpack.Decoder(ClientMessage)
@@ -188,7 +188,7 @@ def read_client_message(data: bytes) -> ClientMessage | Unknown:
     try:
         return client_decoder.decode(data)
     except msgspec.ValidationError:
-        if (unknown := _unknown(data, ClientMessage)) is None:
+        if (unknown := _unknown(data, client_decoder)) is None:
             raise
         return unknown
 
@@ -198,16 +198,16 @@ def read_server_message(data: bytes) -> ServerMessage | Unknown:
     try:
         return server_decoder.decode(data)
     except msgspec.ValidationError:
-        if (unknown := _unknown(data, ServerMessage)) is None:
+        if (unknown := _unknown(data, server_decoder)) is None:
             raise
         return unknown
 
 
-def _unknown(data: bytes, message_types: object) -> Unknown | None:
-    """Returns ``Unknown`` if ``data`` has a tag that none of ``message_types`` has, else ``None``."""
+def _unknown(data: bytes, decoder: msgspec.msgpack.Decoder[Any]) -> Unknown | None:
+    """Returns ``Unknown`` if ``data`` has a tag that none of the decoder's messages has, else ``None``."""
     match msgspec.msgpack.decode(data):
         case [int(tag), *rest] if tag not in {
-            struct.__struct_config__.tag for struct in get_args(message_types)
+            struct.__struct_config__.tag for struct in get_args(decoder.type.__value__)
         }:
             return Unknown(rest[0] if rest and isinstance(rest[0], int) else 0)
     return None

@@ -19,7 +19,6 @@ import struct
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 
@@ -57,7 +56,7 @@ _UNSUPPORTED_TEXT = (
     "nothing was changed. Run: systemctl restart pve-cluster"
 )
 
-_Request: TypeAlias = stream.Transact | stream.Adopt | stream.ReadHistory | stream.ReadRevisions | stream.Hold
+type _Request = stream.Transact | stream.Adopt | stream.ReadHistory | stream.ReadRevisions | stream.Hold
 
 
 class _Client:

@@ -8,7 +8,6 @@ nodes' store daemons talk.
 from __future__ import annotations
 
 import enum
-from typing import TypeAlias
 
 import msgspec
 
@@ -162,7 +161,7 @@ class PublishLocal(msgspec.Struct, frozen=True):
     ttl: float
 
 
-Event: TypeAlias = (
+type Event = (
     MembersChanged
     | Left
     | Moved
@@ -339,7 +338,7 @@ class Note(msgspec.Struct, frozen=True):
     text: str
 
 
-Effect: TypeAlias = (
+type Effect = (
     Multicast
     | SendDatagram
     | SetPeers

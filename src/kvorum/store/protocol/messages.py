@@ -7,8 +7,6 @@ protocol version (see ``wire``).
 
 from __future__ import annotations
 
-from typing import TypeAlias
-
 import msgspec
 
 from kvorum.store.api import Expect, File, Operation
@@ -263,7 +261,7 @@ class Resend(msgspec.Struct, frozen=True, array_like=True, tag=14):
     seqno: int
 
 
-Message: TypeAlias = (
+type Message = (
     State
     | Votes
     | Index

@@ -127,7 +127,7 @@ class FuseWorkers:
     # Requests
 
     @types.coroutine
-    def wait_readable(self, fd: int) -> Generator[object, None, None]:
+    def wait_readable(self, fd: int) -> Generator[object]:
         """Wait until the kernel has a request for this worker.
 
         Raises ``ClosedResourceError`` when the file system closes.

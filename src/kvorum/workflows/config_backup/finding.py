@@ -7,7 +7,7 @@ import contextlib
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any, TypeVar, cast
+from typing import Any, cast
 
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.storage import StorageConfig, StorageEntry, StorageKind, Storages
@@ -24,7 +24,6 @@ from kvorum.workflows.config_backup.ways import Found
 from kvorum.workflows.pve_import.archive import Archive
 from kvorum.workflows.pve_import.plan import Part, Plan
 
-T = TypeVar("T")
 STORAGE_S = 90.0
 _NEIGHBOURS_PER_NODE = 4
 """Limits the search for a node that has written no archive."""
@@ -74,7 +73,7 @@ def with_key_file(store: Store, present: StorageConfig, file: KeyFile) -> Edit:
     return edit
 
 
-async def _ask_all(
+async def _ask_all[T](
     storages: Storages, content: tuple[str, ...], ask: Callable[[StorageKind], Awaitable[T]], plan: Plan
 ) -> dict[str, T]:
     """Returns the answer of each storage. The plan names those that have failed."""

@@ -14,7 +14,7 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequen
 from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
-from typing import NamedTuple, TypeVar, final
+from typing import NamedTuple, final
 
 import msgspec
 
@@ -34,7 +34,6 @@ from kvorum.storage.kinds.restic.failures import ListingIncomplete, RepositoryLo
 from kvorum.storage.kinds.restic.repository import LOCK_WAIT_S
 from kvorum.storage.kinds.restic.storage import ResticStorage
 
-T = TypeVar("T")
 Reader = Callable[[], Awaitable[bytes]]
 MAX_BYTES = 60 << 20
 _PART_BYTES = 8 << 20
@@ -135,7 +134,7 @@ class _Folder(Shelf):
         for name in names:
             await self._access(partial(durable.remove, self._folder / str(name)))
 
-    async def _access(self, function: Callable[[], T]) -> T:
+    async def _access[T](self, function: Callable[[], T]) -> T:
         try:
             return await self._kind.access(function)
         except OSError as error:

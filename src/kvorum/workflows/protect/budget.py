@@ -16,7 +16,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TypeAlias
 
 from kvorum.storage import prune
 from kvorum.storage.model import StorageStatus
@@ -35,9 +34,9 @@ _SPARE_PERCENT = 12
 """What a repository needs beside its backups: the next backup, and the unused data that pruning leaves."""
 _DAYS_APART = {"keep-hourly": 1 / 24, "keep-weekly": 7, "keep-monthly": 30, "keep-yearly": 365}
 
-Place: TypeAlias = tuple[str, str]
+type Place = tuple[str, str]
 """A node and one of its storages."""
-Needs: TypeAlias = Mapping[Place, int]
+type Needs = Mapping[Place, int]
 """Some bytes in each place."""
 
 

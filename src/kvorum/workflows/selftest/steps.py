@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from typing import Literal, TypeAlias
+from typing import Literal
 
 import msgspec
 
@@ -117,4 +117,4 @@ class OnGuest(msgspec.Struct, frozen=True, tag=True):
     target: str = ""
 
 
-Step: TypeAlias = OnNode | OnGuest
+type Step = OnNode | OnGuest

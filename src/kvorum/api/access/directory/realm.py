@@ -13,7 +13,7 @@ import time
 from collections.abc import AsyncIterator, Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.api.access.directory import client
 from kvorum.api.access.directory.client import FoundGroup, FoundUser
@@ -35,8 +35,6 @@ _failed_at: dict[str, float] = {}
 """When each server last failed, by URL."""
 _THREADS_PER_REALM = 4
 _log = logging.getLogger(__name__)
-
-T = TypeVar("T")
 
 
 class DirectoryRealm(Realm):
@@ -69,7 +67,7 @@ class DirectoryRealm(Realm):
         """Returns all users and groups. Raises ``KvorumError`` if they can't be read completely."""
         return await self._run(client.read, MAX_READ_BYTES)
 
-    async def _run(self, query: Callable[..., T], max_bytes: int, *arguments: str) -> T:
+    async def _run[T](self, query: Callable[..., T], max_bytes: int, *arguments: str) -> T:
         """Run a query, and repeat all of it on the next server if one fails at any step."""
         directory, threads = Directory.of(self._entry, self._password), _threads(self.name)
         causes, recently = [], time.monotonic() - AVOID_S

@@ -9,15 +9,12 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
-from typing import Generic, TypeVar
 
 from kvorum.core.plain_text import line_ending
 
-K = TypeVar("K")
-
 
 @dataclass(frozen=True, slots=True)
-class KeptLine(Generic[K]):
+class KeptLine[K]:
     """A line as it was read, with its newline."""
 
     raw: str
@@ -25,7 +22,7 @@ class KeptLine(Generic[K]):
     """Maps the key of each record in this line to the record's value when the file was read."""
 
 
-def merged(
+def merged[K](
     source: Sequence[KeptLine[K]],
     records: Mapping[K, str],
     render_lines: Callable[[Iterable[K]], Iterable[str]],

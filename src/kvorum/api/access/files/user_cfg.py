@@ -24,7 +24,6 @@ import re
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, replace
 from types import MappingProxyType
-from typing import TypeAlias, TypeVar
 from urllib.parse import unquote
 
 from kvorum.api.access.files import names
@@ -36,7 +35,6 @@ from kvorum.core.sections import Problem
 
 FILE = "user.cfg"
 
-T = TypeVar("T")
 _COMMENT = re.compile(r":\s+#(?!.*:$)")
 """Matches the start of a comment after a line's last colon. A field may begin with `` #`` too."""
 
@@ -110,7 +108,7 @@ class Grant:
     propagate: bool = True
 
 
-_Key: TypeAlias = tuple[str, str | Grant]
+type _Key = tuple[str, str | Grant]
 """The key of a record, such as ``("user", "joe@pve")``. For an ACL entry, it is ``("acl", Grant(…))``."""
 
 
@@ -387,7 +385,7 @@ class _Fields:
         return tuple(self._fields[self._next :])
 
 
-def _add_record(kind: str, table: dict[str, T], name: str, value: T, key: str = "") -> tuple[_Key, ...]:
+def _add_record[T](kind: str, table: dict[str, T], name: str, value: T, key: str = "") -> tuple[_Key, ...]:
     keys = ((kind, key or name),)
     if name in table:
         raise _DuplicateLine(f"an earlier line has the same {kind}", keys)

@@ -15,6 +15,7 @@ from collections.abc import AsyncIterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 
+from kvorum.core import linux
 from kvorum.core.recovery import Log
 from kvorum.guests.container.inside import archives, session
 from kvorum.guests.container.inside.jail import Tree
@@ -40,7 +41,7 @@ class Written:
 
     async def copy_to(self, target: Tree, log: Log) -> list[str]:
         """Copy the files over another image's, except over its programs. Returns some that stay behind."""
-        with os.fdopen(os.memfd_create("chosen"), "rb") as chosen:
+        with os.fdopen(linux.memfd_create("chosen"), "rb") as chosen:
             lists = {"found": self.descriptor, "chosen": chosen.fileno()}
             os.lseek(self.descriptor, 0, os.SEEK_SET)
             async with session.opened(target, [*lists.values()], extension=_EXTENSION) as jail:
@@ -50,7 +51,7 @@ class Written:
             for folder, place, list_bytes in answer["copies"]:
                 if folder != place:
                     log.line(f"the new image links {folder[:200]!r} to {place[:200]!r}, which gets its files")
-                with os.fdopen(os.memfd_create("copied"), "r+b") as paths:
+                with os.fdopen(linux.memfd_create("copied"), "r+b") as paths:
                     paths.write(chosen.read(list_bytes))
                     paths.seek(0)
                     await archives.copy_listed(
@@ -70,7 +71,7 @@ async def note_image(root: Tree) -> None:
 @contextlib.asynccontextmanager
 async def found(root: Tree, skipped: Sequence[str]) -> AsyncIterator[Written]:
     """Yield what was written to a root volume, outside the folders ``skipped``."""
-    with os.fdopen(os.memfd_create("written"), "rb") as paths:
+    with os.fdopen(linux.memfd_create("written"), "rb") as paths:
         request = {"descriptor": paths.fileno(), "skipped": [*skipped]}
         async with session.opened(root, [paths.fileno()], extension=_EXTENSION) as jail:
             answer = await jail.ask("find", request, _UNREADABLE, deadline_s=None)

@@ -12,7 +12,7 @@ import tarfile
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Any, BinaryIO, TypeVar
+from typing import Any, BinaryIO
 
 import msgspec
 
@@ -21,7 +21,6 @@ from kvorum.guests.container.inside import Layer
 from kvorum.guests.container.templates.index import node_architecture
 from kvorum.guests.model.container_config import ContainerConfig, environment
 
-T = TypeVar("T")
 MAX_FILES = 4096
 MAX_LAYERS = 256
 MAX_DOCUMENT_BYTES = 1 << 20
@@ -171,7 +170,7 @@ class _Layout:
             raise ValueError(f"it lacks {name!r}; pull or upload it again")
         return self.members[name]
 
-    def _document(self, name: str, type: type[T]) -> T:
+    def _document[T](self, name: str, type: type[T]) -> T:
         offset, size = self._place(name)
         if size > MAX_DOCUMENT_BYTES:
             raise ValueError(f"{name!r} has more than {MAX_DOCUMENT_BYTES} bytes")

@@ -11,7 +11,7 @@ from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
 from kvorum.guests.model.config.devices import Disk
 from kvorum.guests.model.config.drives import is_cloudinit, is_disk_key, owned
-from kvorum.guests.model.config.model import C, GuestConfig
+from kvorum.guests.model.config.model import GuestConfig
 
 ALL_NUMBERED_SETTINGS = 65_536
 
@@ -96,7 +96,7 @@ def volumes_at(config: GuestConfig, keys: Set[str]) -> list[VolumeId]:
     return [volume for volume in volumes if volume is not None]
 
 
-def applied_to_stopped(config: C, options: ConfigChange) -> C:
+def applied_to_stopped[C: GuestConfig](config: C, options: ConfigChange) -> C:
     """Returns a stopped guest's configuration with ``options`` and all valid pending changes applied."""
     current = reverted(config, options.revert)
     pending = current.pending.stage(options.changes, options.delete)
@@ -108,7 +108,9 @@ def applied_to_stopped(config: C, options: ConfigChange) -> C:
     return with_dropped_as_unused(current, base.changed(pending.changes, frozenset(pending.delete), destroy))
 
 
-def staged(config: C, options: ConfigChange, is_free: Callable[[C, str, str | None], bool]) -> C:
+def staged[C: GuestConfig](
+    config: C, options: ConfigChange, is_free: Callable[[C, str, str | None], bool]
+) -> C:
     """Returns a running guest's configuration with the changes in ``options``.
 
     ``is_free`` returns whether a key's new value (``None`` to delete it) leaves the running guest as it is.
@@ -122,7 +124,7 @@ def staged(config: C, options: ConfigChange, is_free: Callable[[C, str, str | No
     return with_dropped_as_unused(current, current.with_pending(pending).edit(immediate, frozenset(deleted)))
 
 
-def reverted(config: C, keys: Set[str]) -> C:
+def reverted[C: GuestConfig](config: C, keys: Set[str]) -> C:
     """Returns the configuration without the pending changes of ``keys``.
 
     Volumes that were created for these changes become ``unused``.
@@ -130,7 +132,7 @@ def reverted(config: C, keys: Set[str]) -> C:
     return with_dropped_as_unused(config, config.with_pending(config.pending.revert(keys)))
 
 
-def taken_back(config: C, before: GuestConfig, key: str) -> C:
+def taken_back[C: GuestConfig](config: C, before: GuestConfig, key: str) -> C:
     """Returns the configuration in which ``key`` has only the pending change that it had ``before``."""
     config, value = reverted(config, {key}), before.pending.changes.get(key)
     # An earlier pending disk is listed as unused by now.
@@ -138,7 +140,7 @@ def taken_back(config: C, before: GuestConfig, key: str) -> C:
     return config.with_pending(config.pending.stage(changes, before.pending.delete.keys() & {key}))
 
 
-def with_dropped_as_unused(before: C, after: C) -> C:
+def with_dropped_as_unused[C: GuestConfig](before: C, after: C) -> C:
     """Returns the configuration ``after``, with an ``unused`` entry for each leftover volume.
 
     A volume is left over if it is pending in ``before`` and missing from ``after``. Only the guest's own
@@ -153,7 +155,7 @@ def with_dropped_as_unused(before: C, after: C) -> C:
     return after
 
 
-def promoted(config: C, key: str) -> C:
+def promoted[C: GuestConfig](config: C, key: str) -> C:
     """Returns the configuration with the pending change of ``key`` applied."""
     pending = config.pending
     base = config.with_pending(pending.revert({key}))

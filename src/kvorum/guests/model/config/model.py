@@ -6,7 +6,7 @@ import re
 from abc import ABC, abstractmethod
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
-from typing import ClassVar, Self, TypeVar
+from typing import ClassVar, Self
 
 from kvorum.core import property_string
 from kvorum.core.errors import Failure
@@ -249,10 +249,6 @@ class GuestConfig(ABC):
             if "startup" in self.settings
             else Startup(None, None, None)
         )
-
-
-C = TypeVar("C", bound=GuestConfig)
-"""For a function that returns the type of configuration that it gets."""
 
 
 def sort_key(key: str) -> tuple[str, int]:

@@ -19,7 +19,6 @@ from kvorum.core.guest_types import GuestType
 from kvorum.core.ids import VolumeId
 from kvorum.guests.model.config import Disk, GuestConfig
 from kvorum.guests.model.config.drives import PREVIOUS, is_cloudinit, is_disk_key, is_foreign, owned
-from kvorum.guests.model.config.model import C
 from kvorum.guests.model.config.pending import SECTION
 from kvorum.storage.names import is_own, owner
 
@@ -140,7 +139,7 @@ def foreign_message(ref: VolumeReference) -> str:
     return f"{ref.location} is '{ref.volume}', which {ownership}"
 
 
-def renamed(config: C, names: Mapping[str, str]) -> C:
+def renamed[C: GuestConfig](config: C, names: Mapping[str, str]) -> C:
     """Returns the configuration with volumes renamed. ``names`` maps old names to new ones.
 
     Changes the current settings and the pending changes, but not the snapshots.
@@ -148,7 +147,7 @@ def renamed(config: C, names: Mapping[str, str]) -> C:
     return _with_drives(config, lambda key, disk: Disk(names.get(disk.file, disk.file), disk.options))
 
 
-def replaced(config: C, old: VolumeId, new: VolumeId, size_bytes: int) -> C:
+def replaced[C: GuestConfig](config: C, old: VolumeId, new: VolumeId, size_bytes: int) -> C:
     """Returns the configuration with the volume ``old`` replaced by ``new``, of size ``size_bytes``.
 
     Pass the same volume twice to change only its size. Changes the current settings and the pending changes,
@@ -179,7 +178,7 @@ def _is_drive(key: str) -> bool:
     return is_disk_key(key) or (key.startswith("unused") and key.removeprefix("unused").isdecimal())
 
 
-def _with_drives(config: C, change: Callable[[str, Disk], Disk]) -> C:
+def _with_drives[C: GuestConfig](config: C, change: Callable[[str, Disk], Disk]) -> C:
     """Returns the configuration with the function ``change`` applied to each drive and unused volume.
 
     Drives in pending changes are included.

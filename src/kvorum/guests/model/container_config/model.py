@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
-from typing import Self, TypeVar
+from typing import Self
 
 from kvorum.core.entry_checks import is_near_miss
 from kvorum.core.errors import Failure, ParameterError
@@ -20,8 +20,6 @@ from kvorum.guests.model.container_config.cards import Card
 from kvorum.guests.model.container_config.host_access import Device, Features
 from kvorum.guests.model.container_config.id_maps import DEFAULT_ID_MAP, DistinctRanges, IdMap, IdRange
 from kvorum.guests.model.container_config.mounts import KERNEL_FOLDERS, ROOT, Mount
-
-T = TypeVar("T")
 
 INIT_SYSTEMS = ("/sbin/init", "/usr/sbin/init", "/lib/systemd/systemd")
 
@@ -282,6 +280,6 @@ class ContainerConfig(GuestConfig):
                 location = self.document.location(self.document.parts[0].settings[key].line)
                 yield Fault(key, location, f"{name}=1 in {key} is not supported")
 
-    def _family(self, family: str, parse: Callable[[str], T]) -> dict[str, T]:
+    def _family[T](self, family: str, parse: Callable[[str], T]) -> dict[str, T]:
         keys = sorted((key for key in self.settings if sort_key(key)[0] == family), key=sort_key)
         return {key: parse(self.settings[key]) for key in keys}

@@ -12,7 +12,6 @@ from kvorum.guests.container.volumes.model import new_format
 from kvorum.guests.model.config import Disk, GuestConfig
 from kvorum.guests.model.config.devices import STATE_DISKS
 from kvorum.guests.model.config.drives import is_foreign, parse_drives
-from kvorum.guests.model.config.model import C
 from kvorum.guests.model.config.references import replaced
 from kvorum.storage import Storages
 
@@ -99,7 +98,7 @@ def check(config: GuestConfig, options: DiskMoveOptions, format: str) -> None:
         ).because(ErrorCode.SNAPSHOT_NEEDS_DISK, vmid=config.vmid, drive=options.key, snapshot=snapshots[0])
 
 
-def moved(config: C, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> C:
+def moved[C: GuestConfig](config: C, options: DiskMoveOptions, volume: VolumeId, size_bytes: int) -> C:
     """Returns the configuration after a disk was moved to ``volume``. Pending changes are updated too.
 
     The old volume is kept as ``unused`` if it belongs to the guest and ``options.delete`` is false.

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace
-from typing import TypeAlias
 
 import msgspec
 
@@ -29,7 +28,7 @@ from kvorum.storage.space import Need, Statuses, refusals
 
 KEPT = "kept"
 """Begins the key of a volume that only snapshots name, such as their saved memory."""
-Seeds: TypeAlias = Mapping[str, Sequence[tuple[str, str]]]
+type Seeds = Mapping[str, Sequence[tuple[str, str]]]
 """Maps a disk's key to volumes on the target, each with the name of one of its snapshots."""
 
 

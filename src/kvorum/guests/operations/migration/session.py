@@ -7,7 +7,6 @@ from collections.abc import Iterator
 from contextlib import AsyncExitStack
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import TypeAlias
 
 import msgspec
 
@@ -18,7 +17,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.vm.machine.announce import Announcer
 from kvorum.storage.claims import Claim, RecordClaimant
 
-Arriving: TypeAlias = tuple[Request, dict[str, str]]
+type Arriving = tuple[Request, dict[str, str]]
 """The on-disk record of an incoming migration. Later versions of Kvorum must be able to read this format.
 
 The record is a pair. The first part is the source node's migration request, without its TLS key. The second

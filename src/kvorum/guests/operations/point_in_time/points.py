@@ -11,7 +11,7 @@ import time
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.api.declaration import TaskLog
 from kvorum.core import clock, durable
@@ -53,7 +53,6 @@ from kvorum.storage.roles.snapshots import Snapshots
 
 log = logging.getLogger(__name__)
 
-T = TypeVar("T")
 _USER = "a backup or a replication"
 _RESTART = "a backup restarts it"
 _STOPPED_SOCKETS = {running.REPLICATION: "nbd0", running.BACKUP: "nbd1"}
@@ -142,7 +141,7 @@ class PointInTime:
     """
     tasks: set[asyncio.Task[Any]] = field(default_factory=set)
 
-    async def run(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run[T](self, work: Coroutine[Any, Any, T]) -> T:
         """Carry out work that reads the guest's snapshots. It ends before an operation may change them."""
         task = asyncio.create_task(work, name=f"{self.purpose} of {self.config.label}")
         self.tasks.add(task)

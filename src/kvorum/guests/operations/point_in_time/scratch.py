@@ -11,14 +11,14 @@ import contextlib
 import os
 from collections.abc import Mapping
 from pathlib import Path
-from typing import IO, TypeAlias
+from typing import IO
 
 from kvorum.storage import StorageError, Storages
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.model import StorageStatus
 from kvorum.storage.space import reserve_bytes
 
-Files: TypeAlias = dict[IO[bytes], Path]
+type Files = dict[IO[bytes], Path]
 """Open scratch files, each with its folder."""
 
 

@@ -11,7 +11,6 @@ import logging
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
-from typing import TypeVar
 
 from kvorum.api.declaration import TaskLog
 from kvorum.core import clock
@@ -25,7 +24,6 @@ from kvorum.guests.qemu.guest import RunningGuest
 log = logging.getLogger(__name__)
 
 QEMU_END_S = 5.0
-T = TypeVar("T")
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,7 +88,7 @@ async def alive(manager: GuestManager, vmid: int) -> RunningGuest | None:
     return manager.qemu(vmid) if guest is not None and not guest.process.ended.is_set() else None
 
 
-async def run_to_completion(work: Awaitable[T]) -> T:
+async def run_to_completion[T](work: Awaitable[T]) -> T:
     """Await ``work`` even if the caller is cancelled. The cancellation is raised once ``work`` has ended."""
     task = asyncio.ensure_future(work)
     cancelled = False

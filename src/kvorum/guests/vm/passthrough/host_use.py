@@ -16,7 +16,6 @@ from collections.abc import Collection, Iterator, Mapping
 from functools import cached_property
 from pathlib import Path
 from types import MappingProxyType
-from typing import TypeAlias
 
 import psutil
 
@@ -25,7 +24,7 @@ from kvorum.core.findings import Finding
 from kvorum.core.small_files import value_in
 from kvorum.guests.vm.passthrough.sysfs import children
 
-VolumeGroups: TypeAlias = Mapping[str, Collection[str]]
+type VolumeGroups = Mapping[str, Collection[str]]
 """Maps the name of each storage's group to its UUIDs. Without any, all groups of that name count."""
 NO_GROUPS: VolumeGroups = MappingProxyType({})
 PVS_DEADLINE_S = 20.0

@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
-from typing import Annotated, Any, TypeVar, get_origin
+from typing import Annotated, Any, get_origin
 
 from pydantic import AfterValidator, Field, create_model
 
@@ -39,8 +39,6 @@ from kvorum.network.firewall.large_files import in_worker, queue
 from kvorum.network.firewall.resolve import Names
 from kvorum.network.firewall.stored import Target
 from kvorum.store.edits import Edit
-
-F = TypeVar("F", bound=Callable[..., Any])
 
 EntryName = Annotated[str, Field(pattern=f"^{values.NAME}$", max_length=values.NAME_LENGTH)]
 GroupName = Annotated[str, Field(pattern=f"^{values.NAME}$", max_length=values.GROUP_NAME_LENGTH)]
@@ -163,7 +161,7 @@ class Call:
         await changes.change(self.ctx, self.target, make, self.guard)
 
 
-def at(
+def at[F: Callable[..., Any]](
     places: Iterable[Place], verb: str, suffix: str, permission: Requirement | None = None
 ) -> Callable[[F], F]:
     """Returns a decorator that declares a function ``(call: Call, p: SomeParameters)`` at each place."""

@@ -15,7 +15,7 @@ from abc import ABC, abstractmethod
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from kvorum.core.ids import VolumeId
 from kvorum.storage.errors import NotADiskImage, NotAnAppliance, NoVolume, StorageError
@@ -30,7 +30,6 @@ from kvorum.storage.kinds.esxi.host import Host, Inventory
 from kvorum.storage.kinds.esxi.https import DATACENTER, Connection, HostAway
 from kvorum.storage.kinds.esxi.storage import EsxiStorage
 
-T = TypeVar("T")
 Node = Mapping[str, object]
 """The options with which QEMU opens a disk."""
 DEADLINE_S = 60.0
@@ -122,14 +121,14 @@ class Source(ABC):
     @abstractmethod
     def _reader(self) -> contextlib.AbstractContextManager[Reader]: ...
 
-    async def _look(self, look: Callable[[Reader], T]) -> T:
+    async def _look[T](self, look: Callable[[Reader], T]) -> T:
         def run() -> T:
             with self._reader() as reader:
                 return look(reader)
 
         return await self._blocking(run)
 
-    async def _blocking(self, function: Callable[[], T]) -> T:
+    async def _blocking[T](self, function: Callable[[], T]) -> T:
         try:
             async with asyncio.timeout(DEADLINE_S):
                 return await in_own_thread(function)

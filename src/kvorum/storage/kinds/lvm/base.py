@@ -7,7 +7,7 @@ import re
 from abc import abstractmethod
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import Self, TypeVar
+from typing import Self
 
 from kvorum.core.error_codes import ErrorCode
 from kvorum.core.ids import VolumeId
@@ -24,8 +24,6 @@ from kvorum.storage.kinds.lvm.locator import Ambiguous, Locator, NoGroup
 from kvorum.storage.kinds.lvm.report import DISK, GROWTH, ROLLBACK, Logical, Report, snapshot_volume
 from kvorum.storage.model import InvalidSetting, Scan, Setting, Source, Volume
 from kvorum.storage.roles.clones import Bases
-
-T = TypeVar("T")
 
 _NAME = re.compile(r"[A-Za-z0-9_+][A-Za-z0-9_.+-]{0,126}")
 VGNAME = Setting(
@@ -214,7 +212,7 @@ class LogicalStorage(DiskStorage, Activation, Bases):
             ErrorCode.STORAGE_UNAVAILABLE, storage=self.id
         )
 
-    async def _change(self, function: Callable[[], T]) -> T:
+    async def _change[T](self, function: Callable[[], T]) -> T:
         return await self.group.change(function, self._resources.leases if self.entry.shared else None)
 
     # Creating disks

@@ -17,7 +17,6 @@ import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Sequence
 from pathlib import Path
-from typing import TypeVar
 
 from kvorum.core import clock
 from kvorum.core.errors import Conflict, KvorumError
@@ -28,8 +27,6 @@ from kvorum.storage.kinds.lvm import commands, suspended
 from kvorum.storage.kinds.lvm.locator import Locator, only
 from kvorum.storage.kinds.lvm.report import Report
 from kvorum.storage.kinds.lvm.reporter import Reporter
-
-T = TypeVar("T")
 
 DEVICES = Path("/dev")
 DEADLINE_S = 90.0
@@ -104,7 +101,7 @@ class Group:
         except (commands.NameTaken, commands.NameUnknown):  # the disks have changed since the last report
             return commands.run((*arguments, *only(self.reporter.fetch().only_disks)), abort, archive=archive)
 
-    async def call(self, function: Callable[[], T]) -> T:
+    async def call[T](self, function: Callable[[], T]) -> T:
         """Run a blocking function in a thread when it is its turn. It must not change the group's metadata.
 
         A function that has begun always runs to its end, and keeps its turn, even if the caller has stopped
@@ -113,7 +110,7 @@ class Group:
         async with self._waiting(), contextlib.AsyncExitStack() as held:
             return await self._in_turn(function, held, None)
 
-    async def change(self, function: Callable[[], T], cluster: Leases | None) -> T:
+    async def change[T](self, function: Callable[[], T], cluster: Leases | None) -> T:
         """Like ``call``, for a function that changes the group. With ``cluster``, hold the group's lease."""
         async with self._waiting(), contextlib.AsyncExitStack() as held:
             await held.enter_async_context(self._changing)
@@ -121,7 +118,7 @@ class Group:
             held.callback(self._postpone_deadlines)
             return await self._in_turn(function, held, abort)
 
-    async def _in_turn(
+    async def _in_turn[T](
         self, function: Callable[[], T], held: contextlib.AsyncExitStack, abort: threading.Event | None
     ) -> T:
         await held.enter_async_context(self._turn)
@@ -196,6 +193,6 @@ class Group:
                 await cluster.release_lease(name, owner)
 
 
-async def _finish(function: Callable[[], T], held: contextlib.AsyncExitStack) -> T:
+async def _finish[T](function: Callable[[], T], held: contextlib.AsyncExitStack) -> T:
     async with held:
         return await asyncio.to_thread(function)

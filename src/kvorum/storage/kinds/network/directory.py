@@ -15,7 +15,7 @@ from abc import abstractmethod
 from collections.abc import AsyncIterator, Callable, Collection, Coroutine, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Self, TypeVar, cast
+from typing import Any, Self, cast
 
 from kvorum.core import clock
 from kvorum.core.error_codes import ErrorCode
@@ -46,7 +46,6 @@ If the server recently failed to answer, the operation fails at once instead.
 CHECK_EVERY_S = 5.0
 UNRESPONSIVE_TIMEOUT_S = 30.0
 """How long a server may be unresponsive before operations on it are cancelled."""
-T = TypeVar("T")
 
 
 class NetworkStorage(DirectoryStorage):
@@ -113,10 +112,10 @@ class NetworkStorage(DirectoryStorage):
     def owners_blocking(self) -> frozenset[int]:
         return cast(frozenset[int], _run_blocking(self._call("owners_blocking")))
 
-    async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_watchdog[T](self, work: Coroutine[Any, Any, T]) -> T:
         return await silence.run_with_watchdog(self._wait_until_unresponsive(), work)
 
-    async def access(self, function: Callable[..., T], *arguments: object) -> T:
+    async def access[T](self, function: Callable[..., T], *arguments: object) -> T:
         return cast(T, await self._call("apply", function, arguments))
 
     async def allocate(
@@ -267,7 +266,7 @@ class NetworkStorage(DirectoryStorage):
         return await until(failure, every_s=CHECK_EVERY_S)
 
 
-def _run_blocking(work: Coroutine[Any, Any, T]) -> T:
+def _run_blocking[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine from blocking code, and return its result.
 
     The coroutine gets its own thread and event loop, because the calling thread may already be running a

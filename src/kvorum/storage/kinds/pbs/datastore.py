@@ -8,19 +8,17 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable, Sequence
-from typing import TypeVar
 
 from kvorum.storage.errors import StorageError
 from kvorum.storage.kinds.pbs.catalog import Name, Row
 from kvorum.storage.kinds.pbs.server import Action, Client, NotPermitted, Server
 from kvorum.storage.model import StorageStatus
 
-T = TypeVar("T")
 SLOW_S = 1.0
 RETRY_EVERY_S = 10.0
 
 
-async def in_own_thread(function: Callable[[], T]) -> T:
+async def in_own_thread[T](function: Callable[[], T]) -> T:
     """Call a function that waits for a server, which must not occupy the threads that the daemon shares."""
     future = concurrent.futures.Future[T]()
 

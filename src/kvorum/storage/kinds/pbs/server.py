@@ -14,7 +14,7 @@ import socket
 import ssl
 import time
 from collections.abc import Iterator, Mapping
-from typing import Annotated, Any, Generic, NamedTuple, TypeVar, cast
+from typing import Annotated, Any, NamedTuple, cast
 from urllib.parse import quote, urlencode
 
 import msgspec
@@ -24,7 +24,6 @@ from kvorum.core.connection_errors import describe, excerpt, http_status
 from kvorum.core.limited import Allowance, TooLarge
 from kvorum.storage.errors import NoSpace, StorageError
 
-T = TypeVar("T")
 Values = Mapping[str, object]
 PORT = 8007
 CONNECT_DEADLINE_S = 5.0
@@ -182,7 +181,7 @@ class Server(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
-class _Answer(msgspec.Struct, Generic[T]):
+class _Answer[T](msgspec.Struct):
     data: T | None = None
 
 

@@ -16,14 +16,13 @@ import time
 import urllib.request
 from collections.abc import Awaitable, Callable, Sequence
 from contextvars import ContextVar
-from typing import Self, TypeVar
+from typing import Self
 
 from kvorum.core import clock, outgoing_tls
 from kvorum.core.connection_errors import describe
 from kvorum.storage.kinds.restic.address import Server
 from kvorum.storage.kinds.restic.failures import LineDown
 
-T = TypeVar("T")
 PAUSES_S = (0, 1, 2, 4, 8, *[15] * 15)
 """The waits between the tries of a piece of work. Four minutes outlast a router's reboot."""
 _PROGRESS_S = 1200.0
@@ -66,7 +65,7 @@ class _Tries:
         return pause_s
 
 
-def patiently(
+def patiently[T](
     work: Callable[[], T],
     on_wait: Callable[[str], None] = lambda text: None,
     pauses_s: Sequence[float] = PAUSES_S,
@@ -87,7 +86,7 @@ def patiently(
             time.sleep(pause_s)
 
 
-async def awaited_patiently(work: Callable[[], Awaitable[T]]) -> T:
+async def awaited_patiently[T](work: Callable[[], Awaitable[T]]) -> T:
     """Like ``patiently``, for the event loop."""
     with _Tries(PAUSES_S, math.inf, asyncio.current_task()) as tries:
         while True:  # own loop: the pauses grow, and end with the error

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Coroutine, Iterable, Mapping, 
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import Any, Self, TypeVar
+from typing import Any, Self
 
 import msgspec
 
@@ -53,7 +53,6 @@ from kvorum.storage.model import (
     Volume,
 )
 
-T = TypeVar("T")
 FORMAT = "restic"
 OWN_PASSWORD = "own-password"  # noqa: S105
 SERVER_MAX_UNUSED = "40%"
@@ -357,7 +356,7 @@ class ResticStorage(BackupStorage[Snapshot]):
         except FileNotFoundError:
             raise self.repository.missing() from None
 
-    async def run_with_watchdog(self, work: Coroutine[Any, Any, T]) -> T:
+    async def run_with_watchdog[T](self, work: Coroutine[Any, Any, T]) -> T:
         directory = self.repository.directory
         return await silence.run_with_watchdog(
             silence.wait_until_unresponsive([directory]) if directory else self._wait_until_unresponsive(),

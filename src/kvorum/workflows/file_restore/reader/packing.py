@@ -132,7 +132,7 @@ def as_zip(members: Iterable[Member]) -> Iterator[bytes]:
             info.external_attr = (type | entry.mode & 0o777) << 16
             if type == stat.S_IFREG:
                 info.compress_type, info.file_size = zipfile.ZIP_DEFLATED, entry.size
-                setattr(info, "_compresslevel", 1)  # noqa: B010  # public only since Python 3.13
+                info.compress_level = 1
             with archive.open(info, "w") as file:
                 for piece in content(member) if type == stat.S_IFREG else (link,):
                     file.write(piece)

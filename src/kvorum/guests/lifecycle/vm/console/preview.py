@@ -15,6 +15,7 @@ import time
 import zlib
 from pathlib import Path
 
+from kvorum.core import linux
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.lifecycle.vm.console.display import dump_screen, open_dumps
 from kvorum.guests.qemu.guest import RunningGuest
@@ -32,7 +33,7 @@ async def write_preview(guest: RunningGuest, path: Path) -> None:
     """Write a preview to ``path`` as PNG, atomically, unless it has a fresh one. Raises ``GuestError``."""
     if _is_fresh(path, FRESH_S) or _is_fresh(path, await _paused_fresh_s(guest)):
         return
-    with os.fdopen(os.memfd_create("screen", os.MFD_CLOEXEC), "rb") as dump:
+    with os.fdopen(linux.memfd_create("screen"), "rb") as dump:
         # QEMU takes only a descriptor that is open for writing alone.
         for_qemu = os.open(f"/proc/self/fd/{dump.fileno()}", os.O_WRONLY | os.O_CLOEXEC)
         try:

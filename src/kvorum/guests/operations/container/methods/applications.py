@@ -6,7 +6,7 @@ import asyncio
 import shlex
 from collections.abc import Callable
 from dataclasses import replace
-from typing import Annotated, NotRequired, TypedDict, TypeVar
+from typing import Annotated, NotRequired, TypedDict
 
 from pydantic import Field
 
@@ -44,7 +44,6 @@ from kvorum.guests.operations.rights import check_may_create
 from kvorum.host_network.vnets import stored
 from kvorum.storage import Storages
 
-T = TypeVar("T")
 _PATH = "/kvorum/nodes/{node}/applications"
 _SETTINGS = frozenset({"hostname", "env", "cores", "memory", "net0", "onboot"})
 _DEFAULTS = {"memory": "1024", "swap": "512", "onboot": "1", "unprivileged": "1"}
@@ -204,7 +203,7 @@ async def launch(ctx: Context, p: LaunchParameters) -> Work:
     return await applications.work(ctx, app)
 
 
-def _parsed(parameter: str, parse: Callable[[str], T], texts: list[str]) -> list[T]:
+def _parsed[T](parameter: str, parse: Callable[[str], T], texts: list[str]) -> list[T]:
     try:
         return [parse(text) for text in texts]
     except ValueError as error:
