@@ -361,7 +361,8 @@ InterfaceRow = Annotated[
 
 
 _SECRET_OPTION = re.compile(
-    r"^([-+ \t]*+(?:(?:pre-|post-)?(?:up|down)|[\w-]*(?:key|pass|psk|secret)[\w-]*+))[ \t].*", re.MULTILINE
+    r"^([-+ \t]*+(?:(?:pre-|post-)?(?:up|down)|(?=[\w-]*(?:key|pass|psk|secret))[\w-]*+))[ \t].*",
+    re.MULTILINE,
 )
 """Matches a line of /etc/network/interfaces, or of its diff, that has a key or a command."""
 
