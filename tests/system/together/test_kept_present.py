@@ -71,6 +71,16 @@ async def test_a_snapshot_has_a_read_only_disk_that_is_written_later(three_nodes
     assert nodes.read(100, "scsi1") == 1
 
 
+async def test_the_plan_says_that_a_disk_that_was_read_only_keeps_its_data(three_nodes):
+    nodes = three_nodes
+    await nodes.create(100, scsi0=LOCAL, scsi1=f"{LOCAL},ro=1")
+    await snapshot(nodes, "one")
+    await configure(nodes, scsi1=files(nodes)["scsi1"])
+    effects = (await plan(nodes, "one"))["effects"]
+    assert "detached" not in codes(effects)
+    assert "The data of scsi1 stays as it is now." in [each["text"] for each in effects]
+
+
 @pytest.mark.parametrize("change", ["read-only", "detached"])
 async def test_going_back_keeps_every_volume_that_it_writes(three_nodes, change):
     nodes = three_nodes

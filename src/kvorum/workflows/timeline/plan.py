@@ -388,8 +388,10 @@ def _of_snapshot(entry: Entry, keep: bool, facts: Facts) -> _Said:
     then.update(restored_volumes(entry, facts) if keep else ())
     then.difference_update(target.disks[key].file for key in facts.spared)
     attached = {disk.file: key for key, disk in tree.disks(config).items()}
-    added = [key for volume, key in attached.items() if volume not in then]
+    read_only = {disk.file for disk in target.read_only_disks.values()} - then
+    added = [key for volume, key in attached.items() if volume not in then | read_only]
     others = [*tree.left_out(config), *tree.bind_mounts(config)]
+    others += [key for volume, key in attached.items() if volume in read_only]
     loses = _naming(Code.SNAPSHOTS, facts.in_the_way)
     # The guest may have written to a disk that the snapshot has only as its present content.
     whole = {disk.file for disk in target.whole_disks.values()}
