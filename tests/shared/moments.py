@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import asyncio
+import inspect
 from collections.abc import Callable, Iterable
 from typing import Any
 
@@ -32,4 +32,4 @@ def _wrap(function: Callable[..., Any], name: str, on_point: Callable[[str], Non
         finally:
             on_point(f"after {name}")
 
-    return async_wrapper if asyncio.iscoroutinefunction(function) else sync_wrapper
+    return async_wrapper if inspect.iscoroutinefunction(function) else sync_wrapper

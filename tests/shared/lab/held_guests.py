@@ -7,7 +7,7 @@ once. After an uninterrupted run, this file lists all points at which the operat
 
 from __future__ import annotations
 
-import asyncio
+import inspect
 import runpy
 import sys
 from collections.abc import Callable, Sequence
@@ -87,7 +87,7 @@ def add_pause_points(owner: Any, name: str, event: str) -> None:
         log_and_reach(f"after {event}")
         return result
 
-    setattr(owner, name, async_wrapper if asyncio.iscoroutinefunction(original) else sync_wrapper)
+    setattr(owner, name, async_wrapper if inspect.iscoroutinefunction(original) else sync_wrapper)
 
 
 def _pause_midway(on_progress: Callable[[float], None]) -> Callable[[float], None]:

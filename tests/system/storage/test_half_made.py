@@ -6,6 +6,7 @@ To simulate a crash, the node's files are copied at every step. A new daemon the
 from __future__ import annotations
 
 import asyncio
+import inspect
 import logging
 import shutil
 from collections.abc import Callable, Coroutine
@@ -129,7 +130,7 @@ async def test_a_crash_at_any_step_leaves_no_incomplete_volume(
             finally:
                 copy_state(f"after {name}")
 
-        monkeypatch.setattr(kind, name, waiting if asyncio.iscoroutinefunction(real) else blocking)
+        monkeypatch.setattr(kind, name, waiting if inspect.iscoroutinefunction(real) else blocking)
 
     with monkeypatch.context():
         for kind, name in (
