@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 from stories.test_dependents import DISK, VM
-from three_nodes import ThreeNodes
+from three_nodes import TaskFailed, ThreeNodes
 
 from kvorum.core import node_memory
 from kvorum.core.errors import KvorumError, ParameterError
@@ -47,6 +47,20 @@ async def test_a_disk_that_must_keep_its_name_begins_no_task(three_nodes: ThreeN
         for path, parameters in (("template", {}), ("move_disk", {"disk": "scsi0", "target-vmid": 101})):
             with pytest.raises(KvorumError, match="can't be renamed"):
                 await nodes.call("POST", f"{VM}/{path}", parameters)
+
+
+async def test_a_reader_that_may_make_way_does_not_keep_a_task_from_beginning(
+    three_nodes: ThreeNodes,
+) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=DISK)
+    await nodes.create(101)
+    volume = VolumeId.parse(nodes.config(100).disks["scsi0"].file)
+    async with nodes["n1"].service(Storages).volumes.open(volume, "a reader", None):
+        for path, parameters in (("template", {}), ("move_disk", {"disk": "scsi0", "target-vmid": 101})):
+            with pytest.raises(TaskFailed, match="a reader has it open"):  # this one stays
+                await nodes.run("POST", f"{VM}/{path}", parameters)
+    assert nodes.config(100).disks["scsi0"].file == str(volume) and not nodes.config(100).template
 
 
 async def test_a_new_vm_with_impossible_memory_begins_no_task(three_nodes: ThreeNodes) -> None:

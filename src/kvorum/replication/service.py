@@ -83,7 +83,7 @@ def set_up(base: Base, ha: Ha) -> None:
     indexes = Indexes(state)
     base.get(Claimants).add(
         Holder.COPY,
-        ReplicaClaims(indexes),
+        ReplicaClaims(indexes, lambda replica: primary.is_promoted(store, replica)),
         LastStateClaims(indexes),
         FailoverClaims(store),
         PrimaryClaims(store),

@@ -10,8 +10,8 @@ import asyncio
 import contextlib
 import re
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
 from enum import Enum, IntEnum, auto
 from pathlib import Path
 from typing import ClassVar
@@ -56,6 +56,8 @@ class Claim:
     strength: Strength = Strength.KEEPS
     elsewhere: bool = False
     """Whether the holder is on another node. The claim then counts only for a shared storage."""
+    may_make_way: Callable[[], bool] = field(default=lambda: False, compare=False, repr=False)
+    """Returns whether the holder may let go once an operation of the disk's guest begins."""
 
     def is_configuration_of(self, vmid: int | None) -> bool:
         """Returns whether the holder is a part of this guest's configuration."""

@@ -242,6 +242,7 @@ class Volumes:
             Claim(
                 name=str(use.path if use.path.is_absolute() else use.id), type=OPEN, holder=use.user,
                 reason=f"{use.user} has it open", strength=Strength.USES,
+                may_make_way=lambda: True,  # as a replication run does
             )
             for use in self.opened.all()
         ]  # fmt: skip
@@ -291,14 +292,19 @@ class Volumes:
 
     # Renaming
 
-    async def check_rename(self, volume: VolumeId, *, is_given_away: bool = False) -> None:
+    async def check_rename(
+        self, volume: VolumeId, *, is_given_away: bool = False, is_early: bool = False
+    ) -> None:
         """Raise ``StorageError`` if a volume must keep its name.
 
         Records follow a rename, so only a holder that is using the volume objects. If the volume is given
-        to another guest or to a template's clones, all but its own guest's configuration object.
+        to another guest or to a template's clones, all but its own guest's configuration object. ``is_early``
+        says that the operation has not begun, so a holder that may make way for it doesn't object.
         """
         self.check_unfrozen(volume, "renamed")
         for claim in (await self.claims([volume]))[volume]:
+            if is_early and claim.may_make_way():
+                continue
             is_other = not claim.is_configuration_of(names.owner(volume))
             if claim.strength is Strength.USES or (is_given_away and is_other):
                 remedy = f"; {claim.remedy}" if claim.remedy else ""

@@ -107,6 +107,22 @@ async def test_a_disk_with_a_last_state_is_not_given_away(three_nodes):
         await cluster.run("POST", f"{cluster.vm(100)}/{way}", options)
 
 
+@pytest.mark.parametrize("way", ["move_disk", "template"])
+async def test_a_replica_that_has_just_become_the_guest_s_disk_does_not_hold_it(three_nodes, way):
+    cluster = three_nodes
+    await cluster.create(100, scsi0=LOCAL, start=1)
+    await cluster.create(101)
+    await cluster.run("POST", f"{cluster.vm(101)}/migrate", {"target": "n2"})
+    await cluster.replicate(100, "n2")
+    cluster.patch.setattr(CopyKeeper, "_remove", AsyncMock())  # as on a busy node, which has not got to it
+    await migrate(cluster, "n2")
+    await power(cluster, "stop")
+    volume = cluster.config(100).disks["scsi0"].file
+    options = {"disk": "scsi0", "target-vmid": 101} if way == "move_disk" else {}
+    await cluster.run("POST", f"{cluster.vm(100)}/{way}", options)
+    assert cluster.config(101 if options else 100).disks["scsi0"].file != volume
+
+
 async def test_thirty_days_leave_the_points_of_the_rules_across_migrations_and_failovers(three_nodes):
     cluster, rules = three_nodes, "keep-last=2,keep-daily=2,keep-weekly=4"
     days = [datetime(2024, 1, 1, 12) + timedelta(days=day) for day in range(30)]

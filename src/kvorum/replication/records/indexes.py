@@ -183,8 +183,9 @@ class ReplicaClaims(Claimant):
 
     label = "replica"
 
-    def __init__(self, indexes: Indexes) -> None:
+    def __init__(self, indexes: Indexes, is_promoted: Callable[[Replica], bool] = lambda _: False) -> None:
         self._indexes = indexes
+        self._is_promoted = is_promoted
 
     async def claims(self, hints: Collection[str]) -> Iterable[Claim]:
         found = (await asyncio.to_thread(self._indexes.all)).values()
@@ -195,7 +196,7 @@ class ReplicaClaims(Claimant):
         """Yields the claims of one replica."""
         for name in record.all_volumes:
             yield Claim(
-                name=name, type=self.label, holder=record.job,
+                name=name, type=self.label, holder=record.job, may_make_way=lambda: self._is_promoted(record),
                 reason=f"it is a replica of {record.type.label(record.vmid)} (job {record.job})",
                 remedy=f"if the job still exists, delete it instead (pvesr delete {record.job}), or else the "
                 f"replica ({record.type.timeline(record.vmid)} --delete ID)",

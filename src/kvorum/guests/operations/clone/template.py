@@ -136,16 +136,18 @@ class Templates:
         """Raise ``KvorumError`` if a disk can't become a base, or a copy does not fit. Changes nothing."""
         copies = self.copies(config, disk)
         await self._manager.stale_locks.check_none_left(config)
-        await self._check_bases(config.applied(), disk, copied=copies)
+        await self._check_bases(config.applied(), disk, copied=copies, is_early=True)
         for options in copies.values():
             await self._mover().check_space(config, options)
 
-    async def _check_bases(self, config: GuestConfig, disk: str, copied: Container[str] = ()) -> None:
+    async def _check_bases(
+        self, config: GuestConfig, disk: str, copied: Container[str] = (), *, is_early: bool = False
+    ) -> None:
         for key, drive in plan.drives(config, "").items():
             volume = drive.volume
             if volume is not None and disk in ("", key) and key not in copied and not names.is_base(volume):
                 Bases.of(self._storages.of(volume)).name_as_base(volume)
-                await self._storages.volumes.check_rename(volume, is_given_away=True)
+                await self._storages.volumes.check_rename(volume, is_given_away=True, is_early=is_early)
 
     async def make(self, vmid: int, disk: str = "", *, who: str, log: TaskLog) -> None:
         """Convert a guest to a template. If ``disk`` is given, only that disk becomes a base image.

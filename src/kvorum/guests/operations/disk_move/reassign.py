@@ -152,7 +152,7 @@ class Reassigner:
         source, target = map(self._manager.label, (move.vmid, move.target_vmid))
         log.line(result(f"{move.key} of {source} is now {move.target_key} of {target}: '{new}'"))
 
-    async def check_name(self, move: Reassignment, volume: VolumeId) -> None:
+    async def check_name(self, move: Reassignment, volume: VolumeId, *, is_early: bool = False) -> None:
         """Raise ``KvorumError`` if the volume must keep its name, or still waits for an earlier rename."""
         for _, note in await self._unfinished.interrupted():
             if not isinstance(note, str) and any(new == str(volume) for _, new in note.reassigned):
@@ -160,7 +160,7 @@ class Reassigner:
                     f"{move.key} was reassigned earlier, and its volume has not been renamed yet to "
                     f"'{volume}'; the node retries that every minute, so try again later"
                 )
-        await self._storages.volumes.check_rename(volume, is_given_away=True)
+        await self._storages.volumes.check_rename(volume, is_given_away=True, is_early=is_early)
 
     async def _write(self, move: Reassignment, new: VolumeId) -> None:
         registry = self._manager.registry

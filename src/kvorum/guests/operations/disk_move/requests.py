@@ -46,7 +46,7 @@ async def reassign(ctx: Context, request: Reassignment, task: str) -> Work:
         drives = {request.target_key: manager.registry.config(request.vmid).settings[request.key]}
         manager.gate.ask_participants(Operation(Kind.REASSIGN_DISK, target, Origin.USER, drives=drives))
     async with unless_slow():
-        await reassigner.check_name(request, volume)
+        await reassigner.check_name(request, volume, is_early=True)
 
     async def run(log: TaskLog) -> None:
         await reassigner.reassign(request, log)
