@@ -100,6 +100,7 @@ class ErrorCode(Enum):
     TOO_LARGE = "A number is above its maximum.", "maximum"
     WRONG_FORM = "A text does not have the form of the example.", "example"
     OUT_OF_RANGE = "The value is no number within these limits.", "minimum", "maximum"
+    NOT_A_PORT = "A word is neither a port's number nor a service's name.", "word"
     NOT_ABOVE = "A number is not above its limit.", "limit"
     NOT_A_NUMBER = ("The value is no number.",)
     NOT_A_WHOLE_NUMBER = ("The value is no whole number.",)

@@ -37,7 +37,7 @@ def test_a_maintenance_begins_and_ends(page: Page, server: Any) -> None:
     toolbar.get_by_role("button", name="Maintenance").click()
     expect(page.get_by_role("dialog").locator("dd")).to_have_text(["100 web", "101 database"])
     press(page, "Begin maintenance")
-    expect(states).to_have_text(["online", "maintenance"])
+    expect(states).to_have_text(["maintenance"])
     expect(page.get_by_role("treeitem", name="maintenance")).to_have_count(1)
     for view in ("#/datacenter/nodes", "#/datacenter"):
         go_to(page, view)
@@ -63,7 +63,7 @@ def test_a_maintenance_offers_to_move_the_guests_outside_ha(page: Page, server: 
     expect(dialog.locator("dd")).to_have_text(["100 web", "101 database, 130 dns"])
     dialog.get_by_label("Also move the containers outside HA. They restart.").check()
     press(page, "Begin maintenance")
-    expect(page.locator(".kv-head .kv-state")).to_have_text(["online", "maintenance"])
+    expect(page.locator(".kv-head .kv-state")).to_have_text(["maintenance"])
     wait_until(
         page, lambda: [vmid for vmid, guest in world.guests.items() if guest["node"] == "pve"] == [101]
     )

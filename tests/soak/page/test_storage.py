@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import re
 import time
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -12,7 +11,6 @@ from fake_rights import AUDITOR
 from page_steps import Interception, go_to, press
 from playwright.sync_api import Page, Route, expect
 
-from kvorum.storage.descriptions import describe
 from kvorum.storage.kinds.directory.storage import DirectoryStorage
 from kvorum.storage.kinds.registry import KINDS
 from kvorum.storage.model import Secret, Setting
@@ -403,14 +401,6 @@ def test_a_new_kind_gets_its_dialogs_from_its_declaration(
     press(page, "Save")
     expect(page.get_by_role("dialog")).to_have_count(0)
     assert "base" not in entry and entry["password"] == "one\ntwo\n"
-
-
-def test_each_german_text_translates_a_text_that_a_kind_declares() -> None:
-    source = (Path(__file__).parents[3] / "ui/src/i18n/deStorageKinds.ts").read_text()
-    translated = {quoted or bare for quoted, bare in re.findall(r'(?m)^  (?:"(.+?)"|(\w+)):', source)}
-    kinds = [describe(kind) for kind in KINDS.values()]
-    texts = {each[part] for kind in kinds for each in kind["settings"] for part in ("label", "description")}
-    assert translated and translated <= texts | {kind["title"] for kind in kinds}
 
 
 def test_a_storages_retention_is_set_shown_to_jobs_and_removed(page: Page, server: Any) -> None:

@@ -27,6 +27,7 @@ export const deErrors: ErrorText = {
     "no-sendmail":
       "Der Knoten hat keinen Mailserver. Fügen Sie ein anderes Ziel hinzu, etwa E-Mail oder ntfy.",
     "out-of-range": "Geben Sie eine Zahl von {minimum} bis {maximum} ein.",
+    "not-a-port": "„{word}“ ist kein Port. Geben Sie eine Zahl bis 65535 oder einen Namen wie https ein.",
     "not-above": "Geben Sie mehr als {limit} ein.",
     "not-a-number": "Geben Sie eine Zahl ein, etwa 1,5.",
     "not-a-whole-number": "Geben Sie eine ganze Zahl ein, etwa 4.",

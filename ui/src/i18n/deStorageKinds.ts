@@ -85,8 +85,8 @@ export const deStorageKinds: Readonly<Record<string, string>> = {
     "Die Blockgröße neuer Festplatten: eine Zweierpotenz von 512 bis 1M.",
   "Where the pool is mounted, if not at /POOL. Only zfs-fuse needs this.":
     "Wo der Pool eingehängt ist, falls nicht unter /POOL. Nur für zfs-fuse nötig.",
-  "A directory, sftp:USER@HOST:/PATH, rest:https://HOST/NAME or s3:HOST/BUCKET. It is created if it does not exist.":
-    "Ein Verzeichnis, sftp:BENUTZER@HOST:/PFAD, rest:https://HOST/NAME oder s3:HOST/BUCKET. Es wird bei Bedarf angelegt.",
+  "A directory, sftp:USER@HOST:/PATH, sftp://USER@HOST:PORT//PATH, rest:https://HOST/NAME or s3:HOST/BUCKET. It is created if it does not exist.":
+    "Ein Verzeichnis, sftp:BENUTZER@HOST:/PFAD, sftp://BENUTZER@HOST:PORT//PFAD, rest:https://HOST/NAME oder s3:HOST/BUCKET. Es wird bei Bedarf angelegt.",
   "User name or access key": "Benutzername oder Access Key",
   "The user at a REST server, or the access key for S3.":
     "Der Benutzer am REST-Server oder der Access Key für S3.",

@@ -21,6 +21,7 @@ export const enErrors = {
     "target-in-use": "The rule {matcher} sends to {target}. Take the target out of that rule first.",
     "no-sendmail": "The node has no mail server. Add another target, such as e-mail or ntfy.",
     "out-of-range": "Enter a number from {minimum} to {maximum}.",
+    "not-a-port": "“{word}” is not a port. Enter a number up to 65535, or a name such as https.",
     "not-above": "Enter more than {limit}.",
     "not-a-number": "Enter a number, such as 1.5.",
     "not-a-whole-number": "Enter a whole number, such as 4.",

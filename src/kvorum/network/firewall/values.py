@@ -188,7 +188,7 @@ def _port(text: str) -> int:
     if number is None and (number := _looked_up("service", text.lower())) is None:
         raise InvalidValue(
             f"'{text}' is not a port; write a number up to 65535, or a name from /etc/services"
-        ).because(ErrorCode.OUT_OF_RANGE, minimum=1, maximum=65535)
+        ).because(ErrorCode.NOT_A_PORT, word=text)
     return number
 
 
