@@ -23,7 +23,7 @@ from pathlib import Path
 
 import psutil
 
-from kvorum.core import linux
+from kvorum.core import durable, linux
 from kvorum.core.guest_errors import GuestError, StartFailed
 from kvorum.core.programs import BlockingProcess
 from kvorum.core.small_files import text_in
@@ -68,8 +68,14 @@ class Process:
 
         Raises ``StartFailed`` if the program does not exist or can't be run.
         """
-        pid = await asyncio.to_thread(_spawn, arguments, descriptors, log, identity)
-        return cls(pid, linux.pidfd_open(pid), log)
+        pids: list[int] = []
+        try:
+            await durable.in_thread(lambda: pids.append(_spawn(arguments, descriptors, log, identity)))
+        except asyncio.CancelledError:
+            for pid in pids:  # nobody else knows of it, and it has the guest's disks open
+                await asyncio.shield(cls(pid, linux.pidfd_open(pid), log).kill())
+            raise
+        return cls(pids[0], linux.pidfd_open(pids[0]), log)
 
     @classmethod
     def start_below_kernel(
