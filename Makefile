@@ -242,7 +242,7 @@ build/%-packages: packaging/%-packages packaging/install-host-packages
 build/lab-venv: requirements.txt requirements-dev.txt pyproject.toml packaging/requirements-build.txt
 	@$(PYTHON) $(SUITS) || ((EUID)) || ! type apt-get &>/dev/null || packaging/install-host-packages <(echo python3-venv)
 	@$(PYTHON) $(SUITS) || { echo "$(PYTHON) is not Python 3.13 or newer with venv. Install Python $(file <.python-version), or set PYTHON=."; exit 1; }
-	@test -x $(BIN)/pip || $(PYTHON) -m venv .venv
+	@test -x $(BIN)/pip && $(BIN)/python $(SUITS) || $(PYTHON) -m venv --clear .venv
 	$(INSTALL) -r requirements.txt
 	$(INSTALL) -r packaging/requirements-build.txt
 	$(INSTALL) --no-build-isolation --editable .
