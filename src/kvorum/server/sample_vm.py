@@ -109,7 +109,7 @@ async def running(services: Services, folder: Path) -> AsyncIterator[None]:
     finally:
         if _is_there(manager):
             with contextlib.suppress(KvorumError):  # the command names each VM that still runs
-                await _run(services, f"/{VMID}/status/shutdown", timeout="5")
+                await _run(services, f"/{VMID}/status/shutdown", timeout="20")
 
 
 def _is_there(manager: GuestManager) -> bool:

@@ -152,6 +152,16 @@ async def test_the_power_button_is_not_pressed_if_the_agent_shuts_down(tmp_path:
     assert qemu.commands == []
 
 
+@pytest.mark.parametrize("boot_s", [0.5, 7.0, 42.0, 70.0])
+async def test_a_guest_that_still_boots_gets_the_power_button_when_it_is_ready(boot_s: float) -> None:
+    fast_forward()
+    qemu = Qemu(VmConfig.parse(100, ""))
+    qemu.obeys_power_button = False
+    booted = asyncio.get_running_loop().call_later(boot_s, setattr, qemu, "obeys_power_button", True)
+    assert await switch_off(qemu, None, 60.0) == (boot_s < 60)  # type: ignore[arg-type]
+    booted.cancel()
+
+
 async def test_a_freeze_that_fails_is_followed_by_a_thaw(tmp_path: Path) -> None:
     commands = []
 

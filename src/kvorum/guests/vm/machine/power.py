@@ -14,6 +14,13 @@ log = logging.getLogger(__name__)
 AGENT_SHARE = 0.5
 """The fraction of the shutdown timeout that the guest agent gets before the power button is pressed."""
 
+PRESS_AGAIN_S = 5.0
+"""The pause between two presses of the power button.
+
+QEMU drops a press until the guest's system has enabled the button, so a guest that still boots needs another
+one. The pause is long, because illumos takes two quick presses as a cancellation.
+"""
+
 END_S = 1.0
 """How long QEMU's process may take to exit after it has closed its connections."""
 
@@ -35,8 +42,13 @@ async def switch_off(guest: RunningGuest, agent: AgentChannel | None, timeout_s:
         except GuestError as error:
             reason = str(error)
         log.info("VM %d: %s; pressing the power button", guest.vmid, reason)
-    try:
-        await guest.monitor.execute("system_powerdown")
-    except QmpError as error:  # QEMU may be exiting; if it isn't, the wait below times out
-        log.info("VM %d: %s", guest.vmid, error)
-    return await guest.process.wait(max(0.0, deadline - loop.time()))
+    while True:
+        try:
+            await guest.monitor.execute("system_powerdown")
+        except QmpError as error:  # QEMU may be exiting; if it isn't, the wait below times out
+            log.info("VM %d: %s", guest.vmid, error)
+        left_s = max(0.0, deadline - loop.time())
+        if left_s <= PRESS_AGAIN_S:
+            return await guest.process.wait(left_s)
+        if await guest.process.wait(PRESS_AGAIN_S):
+            return True

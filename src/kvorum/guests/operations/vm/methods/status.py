@@ -313,8 +313,8 @@ async def shutdown(ctx: Context, p: ShutdownParameters) -> Work:
     """Ask a VM's operating system to shut down, and wait until the VM is off.
 
     If the guest agent is enabled, it gets the request first. If there is no agent or the VM keeps running,
-    the power button is pressed. With ``forceStop``, the VM is switched off if it still runs after the
-    timeout.
+    the power button is pressed every few seconds. With ``forceStop``, the VM is switched off if it still runs
+    after the timeout.
     """
     operation = dataclasses.replace(
         _operation(ctx, Kind.SHUTDOWN, p),
