@@ -79,6 +79,13 @@ async def test_a_call_that_healthchecks_ignores_is_a_failure(
         await three_nodes.call("POST", PATH, {"url": monitor.url})
 
 
+@pytest.mark.parametrize("text", [b"<!DOCTYPE html>\n<title>Log in</title>", b'\n\n<html lang="en"><head>'])
+async def test_a_web_page_is_no_heartbeat(three_nodes: ThreeNodes, monitor: Monitor, text: bytes) -> None:
+    monitor.text = text
+    with pytest.raises(ParameterError, match="has answered with a web page"):
+        await three_nodes.call("POST", PATH, {"url": monitor.url})
+
+
 async def test_the_heartbeat_stops_for_an_error_until_it_is_acknowledged_and_without_quorum(
     three_nodes: ThreeNodes, monitor: Monitor
 ) -> None:

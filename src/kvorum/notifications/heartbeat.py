@@ -30,6 +30,9 @@ MAX_FAILURES = 4
 """So many calls in a row must fail before that is a problem."""
 _IGNORED = {b"OK (not found)": "it has no check with this URL", b"OK (rate limited)": "it gets too many"}
 """Healthchecks.io sends these answers with the status 200. A check that gets no call at all never alarms."""
+_WEB_PAGE = (b"<!doctype html", b"<html")
+"""A service's dashboard and a proxy's login page also have the status 200."""
+_ANSWER_BYTES = 256
 
 HEARTBEAT_FAILS = ProblemType(
     "heartbeat-fails",
@@ -70,9 +73,11 @@ def published(store: Store) -> tuple[str, State] | None:
 
 async def call(senders: Senders, url: str) -> None:
     """Call a heartbeat's URL once. Raises ``KvorumError``, whose message has no secrets."""
-    answer = await senders.fetch(webhook.bare_request(url), DEADLINE_S, max(map(len, _IGNORED)))
-    if reason := _IGNORED.get(answer.strip()):
+    answer = (await senders.fetch(webhook.bare_request(url), DEADLINE_S, _ANSWER_BYTES)).strip()
+    if reason := _IGNORED.get(answer):
         raise KvorumError(f"the server has ignored the call, because {reason}")
+    if answer.lower().startswith(_WEB_PAGE):
+        raise KvorumError("the server has answered with a web page; use the check's ping URL or push URL")
 
 
 class Heartbeat:
