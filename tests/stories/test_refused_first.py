@@ -83,3 +83,19 @@ async def test_a_migration_that_does_not_fit_begins_no_task(three_nodes: ThreeNo
     nodes.patch.setattr(StorageStatus, "of", lambda folder: FULL)
     with pytest.raises(KvorumError, match="not enough space"):
         await nodes.call("POST", f"{VM}/migrate", {"target": "n2"})
+
+
+@pytest.mark.parametrize("start", [0, 1])
+async def test_a_snapshot_of_a_guest_that_lacks_a_disk_changes_nothing(
+    three_nodes: ThreeNodes, start: int
+) -> None:
+    nodes = three_nodes
+    await nodes.create(100, scsi0=DISK, scsi1=DISK, start=start)
+    before = nodes.config(100).settings
+    image = nodes.image("n1", nodes.config(100).disks["scsi1"].volume)
+    image.rename(away := nodes.root / "away")
+    with pytest.raises(KvorumError, match="does not exist"):
+        await nodes.run("POST", f"{VM}/snapshot", {"snapname": "one"})
+    assert nodes.config(100).settings == before
+    away.rename(image)
+    await nodes.run("POST", f"{VM}/snapshot", {"snapname": "one"})

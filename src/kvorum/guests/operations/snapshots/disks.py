@@ -95,12 +95,13 @@ class Disks:
         return f"pct move-volume {self._vmid} {each['disk']} {each['storage']} {options}"
 
     async def check_name(self, disks: Mapping[str, Disk], name: str) -> None:
-        """Raise ``GuestError`` if a disk already has a snapshot with this name. Changes nothing.
+        """Raise ``KvorumError`` if a disk is missing, or already has a snapshot with this name.
 
-        The clean-up after a failed attempt would delete that snapshot.
+        The clean-up after a failed attempt would delete that snapshot. For a missing disk, the clean-up would
+        fail, and leave the guest locked.
         """
         for kind, volume in self._volumes(disks):
-            if await kind.exists(volume) and name in await Snapshots.of(kind).snapshots(volume):
+            if name in await Snapshots.of(kind).snapshots(volume):
                 raise GuestError(
                     f"{self._label}: '{volume}' already has a snapshot '{name}', which the {self._type.noun} "
                     "does not list; choose another name. If it is from before a failover, "
