@@ -181,7 +181,8 @@ async def snapshots(guest: Guest) -> None:
 @story(Kind.ROLLBACK_TO_POINT, modes=(ASYNC,), soak=(SYNC,))
 async def rollback_to_a_restore_point(guest: Guest) -> None:
     moments = await guest.goes_through("POST", f"{OWN}/replication/{JOB}/run")
-    point, *_ = await guest.call("GET", "/kvorum/copies/100")
+    copies = await guest.call("GET", "/kvorum/copies/100")
+    point = next(each for each in copies if each.get("remark") != "in-sync")  # that one is the present
     await guest.call("POST", "status/stop")
     await guest.call("POST", f"{OWN}/replication/{JOB}/rollback", point=point["copy"])
     assert (await guest.start()).found in moments
