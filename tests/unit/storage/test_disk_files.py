@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import sys
 from pathlib import Path
 
 import pytest
@@ -82,6 +83,8 @@ def test_a_guests_folder_may_vanish_during_a_look_at_all_of_them(
         return scandir(path)
 
     monkeypatch.setattr(os, "scandir", removing)
+    if sys.version_info < (3, 14):  # its glob has bound the function at its import
+        monkeypatch.setattr("glob._StringGlobber.scandir", staticmethod(removing))
     if look == "list":
         assert [each.vmid for each in storage.list_blocking()] == [101]
     elif look == "owners":
