@@ -16,6 +16,7 @@ from driven_clock import hurry
 from fake_qemu import Qemu
 from guests_world import Lines, MemoryStore, Node
 from permits import ANYTHING
+from typical_guest import qemu_img
 
 from kvorum.core.errors import Conflict
 from kvorum.core.guest_errors import AgentAbsent, GuestError, QmpError, QmpLost
@@ -35,6 +36,7 @@ from kvorum.storage.model import Capabilities, SnapshotBy
 
 CONF = "nodes/n1/qemu-server/100.conf"
 FACTS: Any = None
+IMAGES = {"vm-100-disk-0.qcow2", "vm-100-disk-1.qcow2"}
 
 
 class Agent:
@@ -69,7 +71,9 @@ class World:
     async def setup(self) -> None:
         await self.store.write("storage.cfg", f"dir: local\n\tpath {self.root}/vz\n\tcontent images\n")
         await self.store.write(CONF, self.text)
-        (self.root / "vz/images/100").mkdir(parents=True)
+        (folder := self.root / "vz/images/100").mkdir(parents=True)
+        for name in IMAGES:
+            await qemu_img("create", "-f", "qcow2", folder / name, "1M")
         self.manager.starter.files.prepare()
         self.manager._running[100] = self.qemu  # type: ignore[assignment]
 
@@ -83,7 +87,7 @@ class World:
         await self.node.snapshots.take(100, "one", with_memory=with_memory, who="root@pam", log=self.log)
 
     def volumes(self) -> set[str]:
-        return {path.name for path in (self.root / "vz/images/100").glob("*")}
+        return {path.name for path in (self.root / "vz/images/100").glob("*")} - IMAGES
 
     def assert_sound(self) -> None:
         """Checks that the guest runs, and that its snapshot is either complete or absent."""
