@@ -315,6 +315,9 @@ async def guest(
 ) -> AsyncIterator[Guest]:
     root = tmp_path_factory.mktemp("c")
     node_qemu.use(monkeypatch, root)
+    if SOAK and Kind.BACKUP in told.kinds:
+        # A backup pauses for a guest that never does. Beside other tests, a GiB then takes over a minute.
+        monkeypatch.setattr("three_nodes.DEADLINE_S", 300.0)
     async with running_cluster(root) as cluster:
         guest = Guest(cluster, mode, FOR_BACKUPS if Kind.BACKUP in told.kinds else LARGE)
         await guest.create(ide2="none,media=cdrom")
