@@ -7,7 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import re
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterator, Mapping
 from pathlib import Path
 
 from kvorum.core.problems import Object, Problem, ProblemType, Severity, View
@@ -84,11 +85,9 @@ async def check(node: str, root: Path) -> list[Problem]:
 
 def _problems(node: str, root: Path) -> Iterator[Problem]:
     at = Object.node(node)
-    for name, mac in _unpinned_cards(root):
-        link = rf"[Match]\nPermanentMACAddress={mac}\nType=ether\n[Link]\nName={name}\n"
-        # The initrd names the cards first, and could give this name to another one.
-        command = f"printf '{link}' >/etc/systemd/network/10-{name}.link && update-initramfs -u -k all"
-        yield CARD_NOT_PINNED.at(at, node=node, name=name, command=command)
+    cards = _unpinned_cards(root)
+    if name := next((each for each in cards if _is_at_risk(root / "sys/class/net" / each)), ""):
+        yield CARD_NOT_PINNED.at(at, node=node, name=name, command=_pinning(cards))
     if (root / "boot/grub/i386-pc").exists() and not (root / "boot/efi/EFI").exists():
         yield NO_UEFI_LOADER.at(at, node=node)
     if packages := _missing_firmware(root):
@@ -101,15 +100,39 @@ def _problems(node: str, root: Path) -> Iterator[Problem]:
         yield SMALL_METADATA_AREA.at(at, node=node)
 
 
-def _unpinned_cards(root: Path) -> Iterator[tuple[str, str]]:
-    """Yields the name and the permanent MAC address of each card that is in use and can be renamed."""
+def _unpinned_cards(root: Path) -> dict[str, str]:
+    """Returns the permanent MAC address of each card that it identifies, and that no .link file names."""
     links = "".join(map(_text, (root / "etc/systemd/network").glob("*.link"))).lower()
-    for card in sorted((root / "sys/class/net").glob("en*")):
-        is_in_use = _text(card / "operstate") == "up" or (card / "master").exists()
-        own_mac = _text(card / "address") if _text(card / "addr_assign_type") == "0" else ""
-        mac = _text(card / "bonding_slave/perm_hwaddr") or own_mac
-        if _SHIFTING_NAME.fullmatch(card.name) and is_in_use and mac and mac not in links:
-            yield card.name, mac
+    macs = {card.name: _permanent_mac(card) for card in sorted((root / "sys/class/net").glob("en*"))}
+    counts = Counter(macs.values())
+    return {name: mac for name, mac in macs.items() if mac and counts[mac] == 1 and mac not in links}
+
+
+def _permanent_mac(card: Path) -> str:
+    if "." in card.name:  # a VLAN has its card's address
+        return ""
+    own_mac = _text(card / "address") if _text(card / "addr_assign_type") == "0" else ""
+    return _text(card / "bonding_slave/perm_hwaddr") or own_mac
+
+
+def _is_at_risk(card: Path) -> bool:
+    is_in_use = _text(card / "operstate") == "up" or (card / "master").exists()
+    return is_in_use and bool(_SHIFTING_NAME.fullmatch(card.name))
+
+
+def _pinning(cards: Mapping[str, str]) -> str:
+    """Returns the command that ties each card's name to its MAC address.
+
+    It includes the unused cards. After a shift, one of them could take a pinned name first, also as an
+    alternative name. For the same reason it updates the initrd, which names the cards first.
+    """
+    # A loop keeps the command for a server with many cards within the length of a problem's text.
+    pairs = " ".join(f"{name} {mac}" for name, mac in cards.items())
+    return (
+        rf"printf '%s %s\n' {pairs} | while read name mac; do "
+        r"printf '[Match]\nPermanentMACAddress=%s\nType=ether\n[Link]\nName=%s\n' $mac $name "
+        ">/etc/systemd/network/10-$name.link; done && update-initramfs -u -k all"
+    )
 
 
 def _missing_firmware(root: Path) -> list[str]:
