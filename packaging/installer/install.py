@@ -154,6 +154,10 @@ def _add_boot_loader(disk: Disk) -> None:
             _in_target(*command)
         except InstallError:  # some firmwares take no new entry
             _in_target(*command, "--no-nvram")
+            # The first attempt has left shim's fallback, which tries to make the entry at each boot. With a
+            # TPM, it then resets the server, without end (rhboot/shim, issue 128).
+            (TARGET / "boot/efi/EFI/BOOT/fbx64.efi").unlink(missing_ok=True)
+            _in_target("debconf-set-selections", text=f"{name} grub2/update_nvram boolean false\n")
     else:
         _in_target("grub-install", "--target=i386-pc", device)
         # Many firmwares boot a stick in legacy mode, but an internal disk only by UEFI.

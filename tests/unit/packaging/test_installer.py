@@ -70,6 +70,30 @@ def test_the_group_gets_the_metadata_area_that_kvorum_gives_its_own() -> None:
     assert install.NEW_GROUP == NEW_GROUP
 
 
+@pytest.mark.parametrize("takes_entries", [True, False])
+def test_a_firmware_that_takes_no_boot_entry_gets_no_loader_that_makes_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, takes_entries: bool
+) -> None:
+    fallback, settings = tmp_path / "boot/efi/EFI/BOOT/fbx64.efi", list[str]()
+    for file in (fallback.with_name("BOOTX64.EFI"), tmp_path / "boot-loaders/grub-efi-amd64_2.deb"):
+        file.parent.mkdir(parents=True)
+        file.touch()
+
+    def run(*argv: str | Path, text: str = "") -> str:
+        settings.extend(text.splitlines())
+        if "grub-install" in argv and "--no-nvram" not in argv:
+            fallback.touch()  # Debian's grub-install copies its files before it makes the entry
+            if not takes_entries:
+                raise InstallError("failed to register the EFI boot entry")
+        return ""
+
+    for name, value in {"run": run, "HERE": tmp_path, "TARGET": tmp_path, "EFI": tmp_path}.items():
+        monkeypatch.setattr(install, name, value)
+    install._add_boot_loader(DISKS[0])
+    assert fallback.exists() == takes_entries
+    assert ("grub-efi-amd64 grub2/update_nvram boolean false" in settings) != takes_entries
+
+
 def test_only_keyboards_that_can_type_the_answers_are_offered() -> None:
     rules = (
         "! model\n  pc105 Generic\n\n! layout\n  us English\n  ru Russian\n  de German\n\n! variant\n  x y\n"
