@@ -189,8 +189,8 @@ def test_neither_a_container_nor_a_daemon_that_is_not_installed_touches_the_hard
 def test_a_node_that_boots_with_another_one_has_had_a_power_cut():
     woke_at = DUE - 3000
     asleep = structs.replace(ASLEEP, since=woke_at - 2000)
-    booted = {"together": woke_at - 30, "long ago": woke_at - 1000}
-    assert [rules.sleeps_again(asleep, woke_at, [each]) for each in booted.values()] == [True, False]
+    booted = {"together": woke_at - 30, "long ago": woke_at - 1000, "after its repair": woke_at + 1000}
+    assert [rules.sleeps_again(asleep, woke_at, [each]) for each in booted.values()] == [True, False, False]
     assert not rules.sleeps_again(structs.replace(asleep, since=woke_at - 10), woke_at, [woke_at - 30])
 
 

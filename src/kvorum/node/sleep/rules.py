@@ -113,7 +113,8 @@ def sleeps_again(absence: Absence, woke_at: float, others_booted_at: Collection[
     looking at it. A power cut shows in another node that has booted at about the same time.
     """
     is_on_time = (absence.tested_at or absence.until) - EARLY_S <= woke_at <= absence.until + LATE_S
-    is_power_back = any(max(absence.since, woke_at - LATE_S) < each for each in others_booted_at)
+    earliest = max(absence.since, woke_at - LATE_S)
+    is_power_back = any(earliest < each < woke_at + LATE_S for each in others_booted_at)
     return absence.resumes and (is_on_time or is_power_back or woke_at <= absence.on_until)
 
 
