@@ -35,6 +35,8 @@ def describe(root: Path = Path("/")) -> dict[str, str]:
 
 def _disks(root: Path) -> Iterator[str]:
     for device in root.glob("sys/block/*/device"):
+        if value_in(device.parent / "hidden") == "1":  # a path to an NVMe disk that is listed itself
+            continue
         # The model of an iSCSI disk is often a name that its owner has chosen.
         is_iscsi = any(part.startswith("session") for part in device.resolve().parts)
         model = "iSCSI" if is_iscsi else value_in(device / "model") or "unnamed"
