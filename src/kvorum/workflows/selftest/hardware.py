@@ -37,12 +37,22 @@ def _disks(root: Path) -> Iterator[str]:
     for device in root.glob("sys/block/*/device"):
         if value_in(device.parent / "hidden") == "1":  # a path to an NVMe disk that is listed itself
             continue
-        # The model of an iSCSI disk is often a name that its owner has chosen.
-        is_iscsi = any(part.startswith("session") for part in device.resolve().parts)
-        model = "iSCSI" if is_iscsi else value_in(device / "model") or "unnamed"
+        # The model of a remote disk is often a name that its owner has chosen.
+        model = _remote_kind(device) or value_in(device / "model") or "unnamed"
         sectors = value_in(device.parent / "size")
         if sectors.isdecimal() and int(sectors):
             yield f"{model} ({int(sectors) * 512 / 1e9:.0f} GB)"
+
+
+def _remote_kind(device: Path) -> str:
+    """Returns the protocol of a disk in another server, and nothing for a local disk."""
+    parts = device.resolve().parts
+    if any(part.startswith("session") for part in parts):
+        return "iSCSI"
+    if any(part.startswith("rport-") for part in parts):
+        return "Fibre Channel"
+    transports = {value_in(path) for path in (device / "transport", *device.glob("nvme*/transport"))}
+    return "NVMe over Fabrics" if transports - {"", "pcie"} else ""
 
 
 def _counted(names: Iterable[str]) -> str:

@@ -2,6 +2,8 @@
 
 from pathlib import Path
 
+import pytest
+
 from kvorum.workflows.selftest import hardware, report
 
 FILES = {
@@ -55,3 +57,24 @@ def test_the_public_report_gives_a_nodes_hardware_the_alias_of_its_rows() -> Non
         " ".join(report.hardware_text(public).split())
         == "Hardware of node1 board B Hardware of node2 board A"
     )
+
+
+@pytest.mark.parametrize(
+    ("device", "transport", "shown"),
+    [
+        ("host2/rport-2:0-1/lun0", {}, "Fibre Channel"),
+        ("virtual/nvme-fabrics/ctl/nvme1", {"transport": "tcp"}, "NVMe over Fabrics"),
+        ("virtual/nvme-subsystem/nvme-subsys1", {"nvme1/transport": "rdma"}, "NVMe over Fabrics"),
+        ("virtual/nvme-subsystem/nvme-subsys0", {"nvme0/transport": "pcie"}, "Model"),
+        ("pci0000:00/nvme/nvme0", {"transport": "pcie"}, "Model"),
+    ],
+)
+def test_only_a_local_disk_shows_its_model(tmp_path, device, transport, shown):
+    folder = tmp_path / "sys/devices" / device
+    for name, text in {"model": "Model", **transport}.items():
+        (folder / name).parent.mkdir(parents=True, exist_ok=True)
+        (folder / name).write_text(text)
+    (tmp_path / "sys/block/disk").mkdir(parents=True)
+    (tmp_path / "sys/block/disk/size").write_text("20971520")
+    (tmp_path / "sys/block/disk/device").symlink_to(folder)
+    assert hardware.describe(tmp_path)["disks"] == f"{shown} (11 GB)"
