@@ -25,6 +25,7 @@ from kvorum.guests.operations.snapshots import memory
 from kvorum.guests.operations.snapshots.disks import Disks
 from kvorum.guests.operations.vm.hibernate import hibernation
 from kvorum.guests.operations.volumes.unfinished import Unfinished, VolumeOperation
+from kvorum.guests.qemu import mirror_jobs
 from kvorum.storage.images import disk_files, operations
 from kvorum.store import Delete, Rename, Write
 from kvorum.store.ipc.client import StoreClient
@@ -46,7 +47,7 @@ PATCHED: Sequence[tuple[Any, str, str]] = (
     (hibernation, "start_incoming_qemu", "QEMU waits for the memory"),
     (running, "mirror_disks", "the copies are in step"),
     (running, "finish_disks", "the copies are of one instant"),
-    (mirror, "_until_ready", "the mirror has read all"),
+    (mirror_jobs, "until_in_sync", "the mirror has read all"),
     (mirror, "mirror_until_synced", "the mirror is in step"),
     (mirror, "complete", "the guest goes over"),
     (memory.MemorySaver, "save_until_paused", "the memory is saved and the guest stands still"),

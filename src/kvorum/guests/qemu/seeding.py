@@ -5,8 +5,8 @@ copy is new. A thin pool allocates space for these zeroes. So the job is started
 
     await pause(monitor, jobs)
     await seed(nodes)  # copies the data, which the guest goes on changing
-    await monitor.execute("block-job-resume", {"device": job})
-    async for behind in catching_up(monitor, jobs, 1.0): ...
+    await resume(monitor, jobs)
+    await mirror_jobs.until_in_sync(monitor, events, jobs, report)
 
 ``jobs`` maps the id of each job to its disk's key. All functions raise ``GuestError``.
 """
@@ -40,7 +40,6 @@ FROM_BYTES = 64 << 20
 PAUSE_S = 30.0
 _POLL_S = 0.02
 _EXPORT = "seed-"
-_CAUGHT_UP_BYTES = 1 << 20
 
 
 def is_needed(target: StorageKind, path: str | Path, size_bytes: int) -> bool:
@@ -63,24 +62,11 @@ async def pause(monitor: Monitor, jobs: Mapping[str, str]) -> None:
         raise GuestError(f"no disk data has reached the target for {PAUSE_S:g} s") from None
 
 
-async def catching_up(
-    monitor: Monitor, jobs: Mapping[str, str], every_s: float
-) -> AsyncIterator[list[dict[str, Any]]]:
-    """Yields the states of resumed jobs at intervals, until they have copied the writes of their pause."""
-
-    async def have_caught_up() -> bool:
-        states = await _query(monitor, jobs)
-        return all(
-            job["status"] == "ready" and job["len"] - job["offset"] <= _CAUGHT_UP_BYTES for job in states
-        )
-
-    if jobs:
-        await clock.sleep(_POLL_S)  # a job counts its remaining work only after it has woken
-    while jobs:
-        with contextlib.suppress(TimeoutError):
-            await until(have_caught_up, every_s=_POLL_S, within_s=every_s)
-            return
-        yield await _query(monitor, jobs)
+async def resume(monitor: Monitor, jobs: Mapping[str, str]) -> None:
+    """Let paused jobs copy the writes that they have recorded."""
+    for job in jobs:
+        await monitor.execute("block-job-resume", {"device": job})
+    await clock.sleep(_POLL_S)  # a job counts its remaining work only after it has woken
 
 
 async def _query(monitor: Monitor, jobs: Mapping[str, str]) -> list[dict[str, Any]]:

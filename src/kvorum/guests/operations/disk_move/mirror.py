@@ -8,8 +8,6 @@ See QEMU's QMP reference (versions 7.2 to 10).
 
 from __future__ import annotations
 
-import contextlib
-import time
 from collections.abc import Mapping, Sequence
 from typing import Any
 
@@ -19,15 +17,11 @@ from kvorum.core.plain_text import mib
 from kvorum.core.task_lines import detail
 from kvorum.guests.qemu import block_nodes, descriptors, mirror_jobs, seeding, yank
 from kvorum.guests.qemu.disks import node_name
-from kvorum.guests.qemu.qmp import Monitor, Subscription
+from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.seeding import Seed
 
-TICK_S = 1.0
-SYNC_TIMEOUT_S = 30.0
 READY_S = 60.0
 CANCEL_S = 20.0
-_SYNC_POLL_S = 0.05
-_EVENTS = ("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED", "BLOCK_JOB_ERROR")
 
 
 def job_of(key: str) -> str:
@@ -58,37 +52,26 @@ async def mirror_until_synced(
     then clean up with ``cancel_job`` and ``close_others``.
     """
     await monitor.execute("blockdev-add", dict(target))
-    job = job_of(key)
-    commands = await monitor.execute("query-commands")
-    # QEMU before 8.2 can't change a job's mode, so its jobs must start in write-blocking mode.
-    can_change_mode = any(command["name"] == "block-job-change" for command in commands)
-    async with monitor.listen(*_EVENTS) as events:
-        # A write-blocking job writes even while it is paused, and the seed could overwrite these writes.
-        mode = "background" if can_change_mode or seed else "write-blocking"
+    job = {job_of(key): key}
+
+    def report(states: Sequence[mirror_jobs.State]) -> None:
+        if total := states[0]["len"]:
+            done = states[0]["offset"]
+            if seed is None:
+                log.progress(done / total)
+            rest = " of new writes" if seed else f" ({done / total:.1%})"
+            log.line(detail(f"{key}: transferred {mib(done)} of {mib(total)}{rest}"))
+
+    async with monitor.listen(*mirror_jobs.EVENTS) as events:
+        mode = await mirror_jobs.first_mode(monitor, is_seeded=seed is not None)
         options = {"sync": "none" if seed else "full", "copy-mode": mode, "speed": rate_kib_s * 1024}
         node = await block_nodes.uncovered(monitor, key)
         await _start_job(monitor, key, options)
         if seed is not None:
-            await seeding.pause(monitor, {job: key})
+            await seeding.pause(monitor, job)
             await seed({key: node})
-            await monitor.execute("block-job-resume", {"device": job})
-            async for (behind,) in seeding.catching_up(monitor, {job: key}, TICK_S):
-                log.line(
-                    detail(
-                        f"{key}: transferred {mib(behind['offset'])} of {mib(behind['len'])} of new writes"
-                    )
-                )
-        await _until_ready(monitor, events, key, log)
-        if can_change_mode:
-            change = {"id": job, "type": "mirror", "copy-mode": "write-blocking"}
-            await monitor.execute("block-job-change", change)
-        deadline = time.monotonic() + SYNC_TIMEOUT_S
-        while not await _is_synced(monitor, key):  # poll, because QEMU sends no event for this
-            if time.monotonic() > deadline:
-                raise GuestError(f"{key}: the copy was not in sync within {SYNC_TIMEOUT_S:g} s")
-            with contextlib.suppress(TimeoutError):
-                event = await events.next(_SYNC_POLL_S)
-                _check(event.name, event.data, job)
+            await seeding.resume(monitor, job)
+        await mirror_jobs.until_in_sync(monitor, events, job, report)
     log.line(detail(f"{key}: the copy is in sync"))
 
 
@@ -99,7 +82,7 @@ async def flush_copy(monitor: Monitor, key: str) -> None:
     switch, and starts another one that has nothing to copy. ``complete`` needs that job for the switch.
     """
     await mirror_jobs.flush(monitor, {job_of(key): key})
-    async with monitor.listen(*_EVENTS) as events:
+    async with monitor.listen(*mirror_jobs.EVENTS) as events:
         await _start_job(monitor, key, {"sync": "none", "copy-mode": "write-blocking"})
         event = await events.until(lambda e: e.data.get("device") == job_of(key), READY_S)
         if event.name != "BLOCK_JOB_READY":
@@ -157,33 +140,3 @@ async def close_others(monitor: Monitor, key: str) -> None:
 def free_name(current: str, candidates: Sequence[str]) -> str:
     """Returns a name for the copy's block node. ``current`` is the name that is already in use."""
     return next(name for name in candidates if name != current)
-
-
-async def _until_ready(monitor: Monitor, events: Subscription, key: str, log: TaskLog) -> None:
-    while True:
-        try:
-            event = await events.next(TICK_S)
-        except TimeoutError:
-            if (job := (await jobs(monitor)).get(key)) is not None and job["len"]:
-                done, total = job["offset"], job["len"]
-                log.progress(done / total)
-                log.line(detail(f"{key}: transferred {mib(done)} of {mib(total)} ({done / total:.1%})"))
-            continue
-        _check(event.name, event.data, job_of(key))
-        if event.name == "BLOCK_JOB_READY" and event.data.get("device") == job_of(key):
-            return
-
-
-async def _is_synced(monitor: Monitor, key: str) -> bool:
-    job = (await jobs(monitor)).get(key)
-    if job is None:
-        raise GuestError(f"{key}: the copy was interrupted")
-    return bool(job.get("actively-synced", job["ready"] and job["offset"] == job["len"]))
-
-
-def _check(name: str, data: Mapping[str, Any], job: str) -> None:
-    """Raise ``GuestError`` if a QMP event shows that the mirror job has ended prematurely."""
-    if data.get("device") == job and name in ("BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED"):
-        raise GuestError(
-            f"{job.removeprefix('move-')}: the copy was interrupted: {data.get('error', 'I/O error')}"
-        )

@@ -181,11 +181,6 @@ def _job(key: str) -> str:
     return f"mirror-{key}"
 
 
-def _drive(job: str) -> str:
-    """Returns the key of the disk that a mirror job copies, such as ``scsi0``."""
-    return job.removeprefix(_job(""))
-
-
 def nbd_targets(answer: Answer, keys: Sequence[str]) -> dict[str, dict[str, object]]:
     """Returns, for each disk key, the ``blockdev-add`` options that connect to the disk's NBD export."""
     server = {"type": "inet", "host": answer.address, "port": str(answer.disk_port)}
@@ -214,7 +209,7 @@ async def mirror_disks(
     """Start a mirror job for each disk, and wait until all copies are in sync.
 
     ``targets`` maps each disk's key to the ``blockdev-add`` options of its copy, which is an NBD export or a
-    file. The mirror jobs keep running, so that later writes reach the copies too. Raises ``MigrationFailed``
+    file. The mirror jobs keep running, so that later writes reach the copies too. Raises ``GuestError``
     if a job fails.
 
     For the disks in ``seeded``, the jobs copy only new writes. They are paused while ``seed`` copies the
@@ -225,48 +220,29 @@ async def mirror_disks(
         await cancel_disk_jobs(monitor, keys)  # remove what a cancelled mirror job has left behind
     nodes = {key: await block_nodes.uncovered(monitor, key) for key in keys if key not in in_sync}
     nodes |= {key: block_nodes.switch_name(await block_nodes.current(monitor, key)) for key in in_sync}
-    async with monitor.listen("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED") as events:
+    progress = (-1, time.monotonic())
+
+    def report(states: Sequence[mirror_jobs.State]) -> None:
+        nonlocal progress
+        check_alive()
+        progress = _report_disk_progress(states, log, progress)
+
+    async with monitor.listen(*mirror_jobs.EVENTS) as events:
         for key, target in targets.items():
             await monitor.execute("blockdev-add", {**target, "node-name": _job(key)})
             job: dict[str, object] = {"job-id": _job(key), "device": nodes[key], "target": _job(key)}
             if rate_kib_s:
                 job["speed"] = rate_kib_s * 1024
             sync = "none" if key in seeded else "full"
-            await monitor.execute("blockdev-mirror", {**job, "sync": sync, "copy-mode": "background"})
+            mode = await mirror_jobs.first_mode(monitor, is_seeded=key in seeded)
+            await monitor.execute("blockdev-mirror", {**job, "sync": sync, "copy-mode": mode})
         if seeded and seed is not None:
-            await seeding.pause(monitor, {_job(key): key for key in seeded})
+            paused = {_job(key): key for key in seeded}
+            await seeding.pause(monitor, paused)
             await seed({key: nodes[key] for key in seeded})
-            for key in seeded:
-                await monitor.execute("block-job-resume", {"device": _job(key)})
-        waiting = {_job(key) for key in keys}
-        last_progress = (-1, time.monotonic())
-        while waiting:
-            try:
-                event = await events.next(TICK_S)
-            except TimeoutError:
-                check_alive()
-                last_progress = _report_disk_progress(
-                    await monitor.execute("query-block-jobs"), log, last_progress
-                )
-                continue
-            if event.name == "BLOCK_JOB_COMPLETED":  # BLOCK_JOB_ERROR comes first, but names no cause
-                drive, reason = _drive(event.data["device"]), event.data.get("error", "I/O error")
-                raise MigrationFailed(f"copying {drive} failed: {reason}")
-            waiting.discard(event.data["device"])
-    await _catch_up(monitor, seeded, check_alive, log)
-    for key in keys:
-        change = {"id": _job(key), "type": "mirror", "copy-mode": "write-blocking"}
-        with contextlib.suppress(QmpRefused):  # needs QEMU 8.2; otherwise the switchover sends the rest
-            await monitor.execute("block-job-change", change)
+            await seeding.resume(monitor, paused)
+        await mirror_jobs.until_in_sync(monitor, events, {_job(key): key for key in keys}, report)
     log.line(detail("all disks are in sync"))
-
-
-async def _catch_up(monitor: Monitor, keys: Collection[str], check_alive: CheckAlive, log: TaskLog) -> None:
-    """Wait until resumed jobs have copied the writes of their pause, which would prolong the switchover."""
-    progress = (-1, time.monotonic())
-    async for jobs in seeding.catching_up(monitor, {_job(key): key for key in keys}, TICK_S):
-        check_alive()
-        progress = _report_disk_progress(jobs, log, progress)
 
 
 async def finish_disks(monitor: Monitor, keys: Sequence[str]) -> None:
@@ -316,7 +292,7 @@ async def cancel_disk_jobs(monitor: Monitor, keys: Sequence[str]) -> None:
 
 
 def _report_disk_progress(
-    jobs: Sequence[dict[str, Any]], log: TaskLog, previous: tuple[int, float]
+    jobs: Sequence[mirror_jobs.State], log: TaskLog, previous: tuple[int, float]
 ) -> tuple[int, float]:
     """Log the mirror jobs' progress. Returns the bytes copied so far, and when that number last changed.
 
