@@ -79,7 +79,15 @@ async def test_a_call_that_healthchecks_ignores_is_a_failure(
         await three_nodes.call("POST", PATH, {"url": monitor.url})
 
 
-@pytest.mark.parametrize("text", [b"<!DOCTYPE html>\n<title>Log in</title>", b'\n\n<html lang="en"><head>'])
+@pytest.mark.parametrize(
+    "text",
+    [
+        b"<!DOCTYPE html>\n<title>Log in</title>",
+        b'\n\n<html lang="en"><head>',
+        b"\xef\xbb\xbf<!doctype html>",
+        pytest.param(b"<!-- " + b"licence " * 150 + b"--><html>", id="comment"),
+    ],
+)
 async def test_a_web_page_is_no_heartbeat(three_nodes: ThreeNodes, monitor: Monitor, text: bytes) -> None:
     monitor.text = text
     with pytest.raises(ParameterError, match="has answered with a web page"):

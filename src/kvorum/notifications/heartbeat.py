@@ -32,7 +32,8 @@ _IGNORED = {b"OK (not found)": "it has no check with this URL", b"OK (rate limit
 """Healthchecks.io sends these answers with the status 200. A check that gets no call at all never alarms."""
 _WEB_PAGE = (b"<!doctype html", b"<html")
 """A service's dashboard and a proxy's login page also have the status 200."""
-_ANSWER_BYTES = 256
+_ANSWER_BYTES = 4096
+"""A page may begin with a long comment, such as its licence."""
 
 HEARTBEAT_FAILS = ProblemType(
     "heartbeat-fails",
@@ -76,7 +77,7 @@ async def call(senders: Senders, url: str) -> None:
     answer = (await senders.fetch(webhook.bare_request(url), DEADLINE_S, _ANSWER_BYTES)).strip()
     if reason := _IGNORED.get(answer):
         raise KvorumError(f"the server has ignored the call, because {reason}")
-    if answer.lower().startswith(_WEB_PAGE):
+    if any(tag in answer.lower() for tag in _WEB_PAGE):
         raise KvorumError("the server has answered with a web page; use the check's ping URL or push URL")
 
 
