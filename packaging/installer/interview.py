@@ -97,7 +97,8 @@ class Interview:
             for number, line in enumerate(_described(disk, len(disk.contents)))
         }
         default = f"{self._disk.name} 0" if self._disk else ""
-        disk = disks[self._screen.choose("Disk", "Choose the disk to ERASE.", items, default).split()[0]]
+        text = "Choose the disk to ERASE. It needs 32 GB or more."
+        disk = disks[self._screen.choose("Disk", text, items, default).split()[0]]
         plan.check_no_twin(disk, self._machine.group_members())
         self._disk = disk
 

@@ -149,8 +149,10 @@ def fixed_address(text: str) -> IPv4Interface:
         address = IPv4Interface(text)
     except ValueError:
         address = None
-    if address is None or not _is_host(address.ip, address):
+    if address is None or "/" not in text:
         raise InstallError("Type the server's IPv4 address with its prefix, such as 192.168.1.10/24.")
+    if address.network.prefixlen < 8 or not _is_host(address.ip, address):
+        raise InstallError(f"A server can't have {address}. Type an address such as 192.168.1.10/24.")
     return address
 
 
@@ -170,9 +172,12 @@ def _is_host(ip: IPv4Address, of: IPv4Interface) -> bool:
 def ip_address(text: str) -> IPv4Address:
     """Returns the address in ``text``. Raises ``InstallError``."""
     try:
-        return IPv4Address(text)
+        address = IPv4Address(text)
     except ValueError:
-        raise InstallError("Type an IPv4 address, such as 192.168.1.1.") from None
+        address = None
+    if address is None or address.is_unspecified or address.is_multicast or address.is_reserved:
+        raise InstallError("Type a host's IPv4 address, such as 192.168.1.1.")
+    return address
 
 
 def network_files(cards: Sequence[Card], network: Network | None) -> dict[str, str]:

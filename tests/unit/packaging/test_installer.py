@@ -107,10 +107,24 @@ def test_partitions_are_named_as_by_linux_and_the_system_grows_with_the_disk() -
     assert [disk.root_gib for disk in disks] == [16, 250]
 
 
-@pytest.mark.parametrize("text", ["", "192.0.2.5", "192.0.2.0/24", "192.0.2.255/24", "127.0.0.2/8", "n1/24"])
-def test_an_address_needs_its_prefix_and_must_fit_a_server(text: str) -> None:
-    with pytest.raises(InstallError):
+@pytest.mark.parametrize("text", ["", "192.0.2.5", "n1/24"])
+def test_an_address_needs_its_prefix(text: str) -> None:
+    with pytest.raises(InstallError, match="with its prefix"):
         plan.fixed_address(text)
+
+
+@pytest.mark.parametrize(
+    "text", ["192.0.2.0/24", "192.0.2.255/24", "127.0.0.2/8", "192.0.2.5/0", "192.0.2.5/32"]
+)
+def test_an_address_must_fit_a_server(text: str) -> None:
+    with pytest.raises(InstallError, match=f"A server can't have {text}"):
+        plan.fixed_address(text)
+
+
+@pytest.mark.parametrize("text", ["0.0.0.0", "224.0.0.1", "255.255.255.255", "dns"])
+def test_a_dns_server_is_a_host(text: str) -> None:
+    with pytest.raises(InstallError):
+        plan.ip_address(text)
 
 
 @pytest.mark.parametrize("text", ["192.0.2.5", "192.0.3.1", "router"])
