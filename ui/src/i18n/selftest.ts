@@ -165,6 +165,7 @@ const DE_DETAILS: Record<string, string> = {
   "only-local": "der Ausfall wird nur auf lokalen Storages geprüft",
   "needs-plug": "braucht einen Stromausfall-Test",
   "no-ha": "HA läuft nicht auf allen Knoten oder ist entschärft",
+  "called-off": "der Stromausfall wurde abgesagt, wiederholen Sie den Test: {error}",
   "no-cut": "der Knoten lief nach dem Verstummen weiter, das war also kein Stromausfall",
   "too-soon":
     "der Knoten war zurück, bevor HA die VM verschoben hat; ein längerer Stromausfall zeigt den Failover",

@@ -49,6 +49,10 @@ async def find_obstacles(ctx: Context, mode: Mode, node: str) -> list[str]:
     return found or await ask(ctx, node, OnNode("obstacles"), list[str])
 
 
+class CalledOff(KvorumError):
+    """The power was not cut, so nothing is known about fencing."""
+
+
 class Drill:
     """One failure of one node."""
 
@@ -169,7 +173,7 @@ class Drill:
         if others := sorted({*seen.last.running} - self._own):
             raise KvorumError(f"leave node '{self._node}' on: guest {others[0]} has started there")
         if not needed <= {*seen.last.running}:
-            raise KvorumError(f"leave node '{self._node}' on: a test VM has stopped or moved away")
+            raise KvorumError(f"leave node '{self._node}' on: a test VM is gone, as after a shutdown")
 
     async def _fail(self, seen: failure.Sightings) -> float | None:
         """Returns the time at which a drill has begun, or ``None`` after a power cut."""
@@ -183,7 +187,7 @@ class Drill:
             await self._await_cut(seen)
         except KvorumError as error:
             self._say(0.5, f"Stop, {error}")  # the table comes only after the clean-up
-            raise
+            raise CalledOff(str(error)) from error
         self._say(0.5, f"{node} is gone. Leave it off for now.")
         await self._session.save()
         return None

@@ -94,6 +94,7 @@ _SENTENCES: Mapping[Result, Mapping[str, str]] = {
         "only-local": "the outage is tested only on local storages",
         "needs-plug": "needs 'pvecm selftest --pull-plug NODE'",
         "no-ha": "HA does not run on all nodes, or is disarmed",
+        "called-off": "the power cut was called off, so repeat the test: {error}",
         "no-cut": "the node went on running after it fell silent, so this was no power cut",
         "too-soon": "the node was back before HA moved the VM; a longer power cut shows a failover",
         "only-reset": "reset after {seconds} s ({watchdog}), but the margin is unknown without a takeover",

@@ -21,7 +21,7 @@ from kvorum.replication.records.config import jobs
 from kvorum.store import Edit, Store, edit_files
 from kvorum.workflows.selftest import network, report, runs
 from kvorum.workflows.selftest import storages as chosen
-from kvorum.workflows.selftest.drill import Drill
+from kvorum.workflows.selftest.drill import CalledOff, Drill
 from kvorum.workflows.selftest.report import Check, Mode, Place
 from kvorum.workflows.selftest.session import Session, Vm, ask
 from kvorum.workflows.selftest.steps import Facts, OnNode, Probe
@@ -70,6 +70,8 @@ async def run(ctx: Context, mode: Mode, node: str, log: TaskLog) -> None:
     await ctx.store.write(report.FILE, msgspec.json.encode(result), who=ctx.identity.name)
     if failed := dict.fromkeys(row.check for row in result.rows if row.result == "failed"):
         raise KvorumError(f"the self-test has found faults: {', '.join(failed)}")
+    if called_off := [row for row in result.rows if row.code == "called-off"]:
+        raise KvorumError(called_off[0].text)
 
 
 async def _test(session: Session, mode: Mode, node: str, vmids: range) -> None:
@@ -83,7 +85,10 @@ async def _test(session: Session, mode: Mode, node: str, vmids: range) -> None:
         session.add(place.row("too-risky"))
     else:
         with session.trying(place):
-            await Drill(session, mode, node, iter(vmids)).run()
+            try:
+                await Drill(session, mode, node, iter(vmids)).run()
+            except CalledOff as error:
+                session.add(place.row("called-off", error=error))
     _complete(session, mode)
     session.planned = []
     await session.save()

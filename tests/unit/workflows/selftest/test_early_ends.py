@@ -88,7 +88,7 @@ async def test_a_new_obstacle_calls_the_power_cut_off(ctx, monkeypatch, cause):
     else:
         obstacles.survivors.side_effect = [Mock(resets=(), pauses=()), Mock(quorate=False)]
     session = Mock(ctx=ctx, store=ctx.store, save=AsyncMock())
-    with pytest.raises(KvorumError, match=f"leave node 'n2' on: .*{cause}"):
+    with pytest.raises(drill.CalledOff, match=f"leave node 'n2' on: .*{cause}"):
         await drill.Drill(session, "pull-plug", "n2", iter(()))._fail(failure.Sightings(PULSE, 0))
     assert "leave node 'n2' on" in session.log.line.call_args[0][0]
 
@@ -127,3 +127,17 @@ async def test_a_stopped_self_test_says_so_first_and_lists_what_is_missing(ctx, 
     assert lines[1].startswith("NOT FINISHED") and "22 s" in lines[1]
     assert lines[-2].startswith("NOT FINISHED: 1 passed")
     assert report.table(stored, is_running=True).startswith("STILL RUNNING")
+
+
+async def test_a_power_cut_that_is_called_off_is_no_fault_of_fencing_and_no_success(ctx, monkeypatch):
+    async def survey(session, node):
+        session.facts["n1"] = Mock(used_ids={}, bridges={}, hardware={})
+
+    ctx.sparing = contextlib.nullcontext
+    monkeypatch.setattr(task.chosen, "holding", lambda *_: [])
+    for name, fake in {"_survey": survey, "_probe": AsyncMock(), "_await_clean_up": AsyncMock()}.items():
+        monkeypatch.setattr(task, name, fake)
+    monkeypatch.setattr(drill.Drill, "run", AsyncMock(side_effect=drill.CalledOff("it was shut down")))
+    with pytest.raises(KvorumError, match="called off, so repeat the test: it was shut down"):
+        await task.run(ctx, "pull-plug", "n2", Mock())
+    assert [row.result for row in report.read(ctx.store).rows if row.check == "fencing"] == ["not-tested"]
