@@ -34,6 +34,11 @@ async def two_nodes(nodes: ThreeNodes, votes_of_n1: int) -> Home:
     return home
 
 
+async def test_a_sleep_without_a_schedule_says_that_the_node_stays_off(three_nodes: ThreeNodes) -> None:
+    await two_nodes(three_nodes, 2)
+    assert "n2 has no schedule, so it stays off" in (await three_nodes.run("POST", SLEEP, {})).log
+
+
 async def test_a_refused_sleep_leaves_the_votes_as_they_were(three_nodes: ThreeNodes) -> None:
     nodes, home, closed = three_nodes, await two_nodes(three_nodes, 1), asyncio.Event()
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import AsyncIterator
+from collections.abc import AsyncIterator, Iterator
 from typing import NotRequired, TypedDict
 
 import msgspec
@@ -165,7 +165,7 @@ async def sleep(ctx: Context, p: Sleep) -> Work:
     elif schedule and not readiness["can_wake"]:
         raise Conflict(no_waking_message(p.node))
     is_test = bool(schedule) and await _wants_test(store, p)
-    notes = [*rules.notes(facts), *(_failed_ways(store, p.node) if schedule and not is_test else ())]
+    notes = [*rules.notes(facts), *(() if is_test else _notes_on_waking(store, p, schedule))]
 
     async def run(log: TaskLog) -> None:
         for note in notes:
@@ -343,6 +343,14 @@ async def _wants_test(store: Store, p: Sleep) -> bool:
     if is_wanted := p.wake is not None if p.test is None else p.test:
         await need_feature(store, TODAYS_FORMS)  # an older node would send its packet at the wrong time
     return is_wanted
+
+
+def _notes_on_waking(store: Store, p: Sleep, schedule: str) -> Iterator[Finding]:
+    if schedule:
+        yield from _failed_ways(store, p.node)
+    elif p.wake != NEVER:
+        message = f"{p.node} has no schedule, so it stays off until you switch it on."
+        yield Finding("no-schedule", message, values={"node": p.node})
 
 
 def _failed_ways(store: Store, node: str) -> list[Finding]:
