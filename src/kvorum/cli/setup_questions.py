@@ -139,9 +139,12 @@ class Interview:
         if wanted == "later":
             return None
         if wanted == "create":
-            name = self._ask("Name of the cluster", "home")
-            return self._checked(Answers(cluster=ClusterAnswers(create=name))).cluster
+            return _until_valid(self._new_cluster)
         return self._checked(Answers(cluster=self._join())).cluster
+
+    def _new_cluster(self) -> ClusterAnswers | None:
+        name = self._ask("Name of the cluster", "home")
+        return self._checked(Answers(cluster=ClusterAnswers(create=name))).cluster
 
     def _join(self) -> ClusterAnswers:
         answer = self._ask("Address of a server in the cluster, or a token from 'pvecm token' there")

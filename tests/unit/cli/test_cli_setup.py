@@ -121,6 +121,16 @@ def test_ctrl_c_lets_the_bridge_finish_and_begins_nothing_more(server, tmp_path,
     assert "interrupted after step 1 of 2" in capsys.readouterr().err and posts(server) == [BRIDGE]
 
 
+def test_a_bad_name_for_the_cluster_is_asked_again() -> None:
+    answers = {"Cluster (": ["create"], "Name of the cluster": ["my home", "home"]}
+
+    def read(question: str) -> str:
+        return next((each.pop(0) for start, each in answers.items() if question.startswith(start)), "")
+
+    given, *_ = Interview(propose(FACTS), read, lambda _: "", lambda _: FINGERPRINT).run()
+    assert given.cluster.create == "home"
+
+
 def test_secrets_are_typed_unseen_and_a_join_asks_for_no_notifications() -> None:
     proposal = propose(replace(FACTS, has_password=False))
     seen = iter(["", "no", "join", "192.0.2.9", "yes", ""])

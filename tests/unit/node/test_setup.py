@@ -210,6 +210,7 @@ def test_the_hosts_file_keeps_all_other_names(before: str, after: str) -> None:
         (FRESH, '[storage]\ntype = "xfs"', "must be lvmthin or zfs"),
         (FRESH, 'storage = "S1"', r"must be a table, begun by \[storage\]"),
         (FRESH, 'name = "n1.example.com"', "without a domain"),
+        (FRESH, 'name = "Localhost"', "every server calls itself"),
         (FRESH, 'address = "10.0.0.1"', "not an address of this server"),
         (FRESH, 'root_password = "secret-1"', "did you mean 'root-password'"),
         (FRESH, 'root-password = "secret"', "8 or more characters"),

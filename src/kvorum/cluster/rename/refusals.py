@@ -26,6 +26,13 @@ class Facts:
     """Whether HA has resources and is not completely disarmed."""
 
 
+def reserved_name(name: str) -> str:
+    """Returns why no node may take this name, or ""."""
+    if name.lower() != "localhost":
+        return ""
+    return f"every server calls itself '{name}', so no other could reach it by that name; choose another"
+
+
 def rename_refusals(
     configuration: Configuration | None, facts: Facts, new: str, *, force: bool = False
 ) -> list[str]:
@@ -33,6 +40,8 @@ def rename_refusals(
     old, refusals = facts.node, []
     if new == old:
         return [f"node '{old}' already has this name"]
+    if refusal := reserved_name(new):
+        return [refusal]
     names = [node.name for node in configuration.nodes] if configuration else [old]
     if new in names:
         refusals.append(f"the cluster already has a node '{new}'; choose another name")

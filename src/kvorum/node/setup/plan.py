@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Literal
 
 from kvorum.cluster.join.join_token import JoinToken, parse_token
+from kvorum.cluster.rename.refusals import reserved_name
 from kvorum.core import ids
 from kvorum.core.errors import KvorumError, ParameterError
 from kvorum.core.plain_text import visible
@@ -151,6 +152,8 @@ def _name(proposal: Proposal, name: str) -> Iterator[Step]:
             "use 'pvecm rename' for that"
         )
     _check_name(name, "a server", 63)
+    if refusal := reserved_name(name):
+        raise SetupError(refusal)
     yield Step(
         "name", f"Rename the server from {old} to {name}.", f"/kvorum/nodes/{old}/rename", {"name": name}
     )

@@ -136,6 +136,7 @@ def facts(**changed: object) -> Facts:
         (facts(online=["n3"]), "hp", "node n1 is off"),
         (facts(migrating=["VM 100"]), "hp", "VM 100 is being migrated"),
         (facts(running=["qmstart 100"]), "hp", "tasks are running on node 'n3'"),
+        (facts(), "localhost", "every server calls itself"),
     ],
 )
 def test_obstacles_to_a_rename_are_reported(seen: Facts, new: str, message: str) -> None:
