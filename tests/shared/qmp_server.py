@@ -283,7 +283,14 @@ class QmpServer:
         self.emit("BLOCK_JOB_READY", device=job_id)
 
     def do_query_block_jobs(self) -> list[dict[str, Any]]:
-        state = {"len": 1, "offset": 1, "ready": True, "status": "ready", "actively-synced": True}
+        state = {
+            "len": 1,
+            "offset": 1,
+            "ready": True,
+            "status": "ready",
+            "busy": False,
+            "actively-synced": True,
+        }
         return [{"device": name, **state} for name in self.jobs]
 
     def do_block_job_complete(self, device: str) -> None:

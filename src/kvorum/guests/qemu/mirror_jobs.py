@@ -27,6 +27,8 @@ EVENTS = ("BLOCK_JOB_READY", "BLOCK_JOB_COMPLETED", "BLOCK_JOB_CANCELLED")
 TICK_S = 1.0
 POLL_S = 0.02
 END_S = 60.0
+BLOCKED_S = 30.0
+"""A write-blocking job that hangs for so long fails, because the guest's writes hang with it."""
 _IN_SYNC_BYTES = 1 << 20
 
 
@@ -57,7 +59,19 @@ async def until_in_sync(
             change = {"id": job, "type": "mirror", "copy-mode": "write-blocking"}
             with contextlib.suppress(QmpRefused):  # the job has just failed, and the next wait says why
                 await monitor.execute("block-job-change", change)
-    await watch.until_all(_is_in_sync, POLL_S)  # QEMU sends no event for this
+    now = asyncio.get_running_loop().time
+    last_progress: dict[str, tuple[int, float]] = {}
+
+    def is_in_sync(job: State) -> bool:
+        name = job["device"]
+        offset, at = last_progress.get(name, (-1, 0.0))
+        if job["offset"] != offset or not job["busy"]:  # a job that obeys its rate limit is not busy
+            last_progress[name] = job["offset"], now()
+        elif now() - at > BLOCKED_S:
+            raise GuestError(f"{jobs[name]}: no data has reached the copy for {BLOCKED_S:g} s")
+        return _has_caught_up(job)
+
+    await watch.until_all(is_in_sync, POLL_S)  # QEMU sends no event for this
 
 
 async def _can_change_mode(monitor: Monitor) -> bool:
@@ -65,7 +79,7 @@ async def _can_change_mode(monitor: Monitor) -> bool:
     return any(each["name"] == "block-job-change" for each in await monitor.execute("query-commands"))
 
 
-def _is_in_sync(job: State) -> bool:
+def _has_caught_up(job: State) -> bool:
     # The length includes a write-blocking guest's writes in flight, which may never be few.
     is_close = job.get("actively-synced") or job["len"] - job["offset"] <= _IN_SYNC_BYTES
     return bool(job["status"] == "ready" and is_close)

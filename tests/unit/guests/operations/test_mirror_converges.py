@@ -10,7 +10,7 @@ from patient_loop import fast_forward
 from kvorum.core.guest_errors import GuestError
 from kvorum.guests.operations.disk_move import mirror
 from kvorum.guests.operations.migration import transfer
-from kvorum.guests.qemu import block_nodes
+from kvorum.guests.qemu import block_nodes, mirror_jobs
 from kvorum.guests.qemu.qmp import Event, Subscription
 
 MIB = 1 << 20
@@ -52,7 +52,7 @@ class OutrunMonitor:
             is_slowed = self.modes[job["device"]] == "write-blocking"
             job["len"] = max(job["len"], job["offset"] + (0 if is_slowed else 10 * MIB))
             job["status"] = "ready" if job["len"] == job["offset"] else "running"
-        return {**job, "ready": job["status"] == "ready"}
+        return {**job, "ready": job["status"] == "ready", "busy": True}
 
 
 async def move(monitor, seed=None):
@@ -116,3 +116,26 @@ async def test_a_failed_job_names_its_disk_and_the_cause(copy, is_gone_first):
     monitor.events.queue.put_nowait(Event("BLOCK_JOB_COMPLETED", end, 0))
     with pytest.raises(GuestError, match=r"^scsi0: the copy was interrupted: No space left on device$"):
         await copying
+
+
+class HangingMonitor(OutrunMonitor):
+    """Its jobs get no further once they are write-blocking."""
+
+    is_busy = True
+
+    def _advance(self, job):
+        if self.modes[job["device"]] == "write-blocking":
+            return {**job, "ready": False, "busy": self.is_busy}
+        return super()._advance(job)
+
+
+async def test_a_copy_that_hangs_does_not_block_the_guest_for_ever(copy, monkeypatch):
+    fast_forward()
+    monkeypatch.setattr(mirror_jobs, "BLOCKED_S", 2)
+    monitor = HangingMonitor()
+    with pytest.raises(GuestError, match="scsi0: no data has reached the copy"):
+        await asyncio.wait_for(copy(monitor), 20)
+    monitor = HangingMonitor()
+    monitor.is_busy = False  # as under a low rate limit
+    with pytest.raises(TimeoutError):
+        await asyncio.wait_for(copy(monitor), 20)
