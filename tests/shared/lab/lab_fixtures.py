@@ -249,9 +249,12 @@ def lab_factory(directory: Path, failed: Callable[[], bool] = lambda: False) -> 
         lab.down()
 
 
+_NOISE = (" qemu-ga[", " [KNET  ] ")
+
+
 def _print_journals(lab: Lab, names: list[str]) -> None:
     for name in names:
         with suppress(LabError):
             result = lab.exec(name, ["journalctl", "--no-pager", "-n", "5000", "-o", "short-precise"])
-            lines = [line for line in result.stdout.splitlines() if " qemu-ga[" not in line]
+            lines = [line for line in result.stdout.splitlines() if not any(each in line for each in _NOISE)]
             print(f"{name}'s journal:", *lines[-200:], sep="\n")
