@@ -522,6 +522,36 @@ async def test_a_node_that_is_no_part_of_an_unended_change_stays(
     assert stopped == []
 
 
+@pytest.mark.parametrize("moved", ["n1", "n2"])
+async def test_a_node_that_has_missed_a_new_address_follows_the_others(
+    store: MemoryStore, cluster: Cluster, corosync: Corosync, stopped: list[str], moved: str
+) -> None:
+    """It has rejoined over another link. The other node's state arrives late, and one version at a time."""
+    change = Readdress.of(OLD, OLD.node(moved), "10.0.0.33")
+    between = change.next_version(OLD)
+    final = change.next_version(between)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
+    await store.write("corosync.conf", final.text)
+    del store._published[VERSION_KEY]["n2"]
+    for runs in (between, final):
+        await follower.apply_and_publish()
+        assert (stored(store).text, local(cluster).text, stopped) == (final.text, OLD.text, [])
+        store.publish_for("n2", VERSION_KEY, str(runs.config_version).encode())
+        store.publish_for("n2", RUNS_KEY, Running.of(runs).digest().encode())
+    await follower.apply_and_publish()
+    assert (stored(store).text, local(cluster).text, stopped) == (final.text, final.text, ["restart"])
+
+
+async def test_an_address_that_no_node_runs_is_replaced(
+    store: MemoryStore, cluster: Cluster, corosync: Corosync, stopped: list[str]
+) -> None:
+    store.publish_for("n2", VERSION_KEY, b"5")
+    store.publish_for("n2", RUNS_KEY, Running.of(OLD).digest().encode())
+    await store.write("corosync.conf", READDRESSED.text)
+    await CorosyncConfiguration.of(cluster, Nobody(), print).apply_and_publish()
+    assert stored(store).nodes == OLD.nodes and stopped == []
+
+
 async def test_an_isolated_corosync_is_started_with_the_other_nodes_version(
     store: MemoryStore,
     cluster: Cluster,

@@ -177,7 +177,8 @@ class CorosyncConfiguration:
         try:
             staged = await asyncio.to_thread(self.stage, self._acknowledged)
         except AddressMoved as error:
-            await self._replace_refused(error.version)
+            if not await self.catching_up.follows_others_to(error.version):
+                await self._replace_refused(error.version)
             return
         if staged is not None:
             await self._wait_until_staged(staged)
