@@ -44,18 +44,23 @@ class Console:
 
     def expect(self, text: str) -> str:
         """Returns the output up to ``text``."""
+        self.first_of(text)
+        before, _, self._unread = self._unread.partition(text)
+        return before
+
+    def first_of(self, *texts: str) -> str:
+        """Waits for one of the texts, and returns it. The output stays unread."""
         assert self._qemu.stdout
         deadline = time.monotonic() + STEP_S
-        while text not in self._unread:
+        while not (found := [text for text in texts if text in self._unread]):
             assert not re.search(r"The installation has failed|\(initramfs\)", self._unread), self._unread
             is_ready = select.select([self._qemu.stdout], [], [], max(0, deadline - time.monotonic()))[0]
             data = os.read(self._qemu.stdout.fileno(), 1 << 16) if is_ready else b""
-            assert data, f"'{text}' did not come after: {self._unread[-2000:]}"
+            assert data, f"{texts} did not come after: {self._unread[-2000:]}"
             with self._log.open("ab") as log:
                 log.write(data)
             self._unread = _ESCAPES.sub("", self._unread + data.decode(errors="replace"))
-        before, _, self._unread = self._unread.partition(text)
-        return before
+        return min(found, key=self._unread.index)
 
     def type(self, keys: str) -> None:
         assert self._qemu.stdin
@@ -205,9 +210,17 @@ def set_up_and_log_in(console: Console) -> None:
 
 
 def log_in(console: Console) -> None:
-    assert "Open https://10.0.2.15:8006" in console.answer(" login: ", "root")
-    console.answer("Password: ", PASSWORD)
-    console.expect("root@n1:~# ")
+    """A busy host can make a login during the boot miss its minute, so that one gets a second attempt."""
+    prompt = "root@n1:~# "
+    for _ in range(2):
+        assert "Open https://10.0.2.15:8006" in console.answer(" login: ", "root")
+        console.answer("Password: ", PASSWORD)
+        if console.first_of(prompt, "login: timed out") == prompt:
+            console.expect(prompt)
+            console.run("systemctl reset-failed 'session-*.scope'")  # that of a first attempt
+            return
+        console.expect("login: timed out")
+    pytest.fail("the login has timed out twice")
 
 
 def test_the_image_is_small_and_has_no_key_password_or_machine_id(image: Path, tmp_path: Path) -> None:
