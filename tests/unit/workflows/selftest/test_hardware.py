@@ -78,3 +78,13 @@ def test_only_a_local_disk_shows_its_model(tmp_path, device, transport, shown):
     (tmp_path / "sys/block/disk/size").write_text("20971520")
     (tmp_path / "sys/block/disk/device").symlink_to(folder)
     assert hardware.describe(tmp_path)["disks"] == f"{shown} (11 GB)"
+
+
+@pytest.mark.xfail(strict=True, raises=AssertionError, reason="each report numbers its storages anew")
+def test_a_storage_keeps_its_alias_when_another_is_added() -> None:
+    def alias_of_nas(*storages: str) -> str:
+        rows = [report.Place("run", "n1", name).row("ran", ms=len(name)) for name in sorted(storages)]
+        public = report.anonymous(report.Report("0.7.0", 0, 1, rows, dict.fromkeys(storages, "dir")))
+        return next(row.subject for row in public.rows if row.values["ms"] == "3")
+
+    assert alias_of_nas("nas") == alias_of_nas("nas", "attic")
