@@ -552,6 +552,27 @@ async def test_an_address_that_no_node_runs_is_replaced(
     assert stored(store).nodes == OLD.nodes and stopped == []
 
 
+@pytest.mark.parametrize("refused", [NEW, READDRESSED], ids=["by-corosync", "for-an-address"])
+async def test_a_refused_version_is_replaced_once_the_store_takes_the_write(
+    store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch, refused: Configuration
+) -> None:
+    async def unreachable(*_: object, **__: object) -> None:
+        raise Unreachable("the store does not answer")
+
+    corosync.refuses = True
+    store.publish_for("n2", VERSION_KEY, b"5")
+    store.publish_for("n2", STAGED_KEY, b"6")
+    await store.write("corosync.conf", refused.text)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
+    with monkeypatch.context() as patch:
+        patch.setattr(store, "transact", unreachable)
+        for _ in range(MAX_IN_A_ROW + 1):
+            await follower.apply_and_publish()
+    assert (stored(store).text, local(cluster).text) == (refused.text, OLD.text)
+    await follower.apply_and_publish()
+    assert stored(store).text == OLD.with_version(refused.config_version + 1).text
+
+
 async def test_an_isolated_corosync_is_started_with_the_other_nodes_version(
     store: MemoryStore,
     cluster: Cluster,

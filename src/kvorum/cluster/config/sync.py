@@ -293,10 +293,10 @@ class CorosyncConfiguration:
         replacement = replacement_for_refused(running, refused) if running is not None else None
         if replacement is None or file is None or file.text != refused.text:
             return
-        self._refused_text = file.data
         await self._auto_versions.replace(
             file, replacement, f"corosync refused version {refused.config_version} of corosync.conf"
         )
+        self._refused_text = file.data  # only now, so that a failed write is tried again
 
     # Versions on trial
 
