@@ -38,7 +38,7 @@ from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.host_resources import PlainHostResources
 from kvorum.guests.qemu.nbd_server import _Handshake
 from kvorum.guests.vm.synchronous import graph
-from kvorum.guests.vm.synchronous.graph import Graph, Phase, State
+from kvorum.guests.vm.synchronous.graph import Graph, Phase, ReplicaFailed, State
 from kvorum.guests.vm.synchronous.probe import Probe
 from kvorum.guests.vm.synchronous.server import ReplicaServer
 from kvorum.storage import Source
@@ -404,6 +404,43 @@ async def test_a_probe_that_connects_just_before_a_pause_neither_hangs_nor_abort
             await pauses.pop()
         await pair.guest.monitor.execute("cont")
     await pair.graph.release(orderly=True)
+
+
+@pytest.mark.parametrize("joins_paused", [False, True])
+async def test_no_export_changes_its_thread_in_a_join_or_a_pause(pair: Pair, joins_paused: bool) -> None:
+    """QEMU 10 can abort if a probe connects at that instant. Only one of a thousand attempts hits it."""
+    await pair.start()
+    await pair.counts_on()
+    for event in ("nbd_blk_aio_attached", "nbd_negotiate_success"):
+        await pair.guest.monitor.execute("trace-event-set-state", {"name": event, "enable": True})
+    if joins_paused:
+        await pair.guest.pause()
+    await pair.join()
+    for _ in range(2):
+        await pair.guest.resume()
+        await pair.counts_on()
+        await pair.guest.pause()
+    trace = pair.node.manager.starter.files.path(100, "log").read_text()
+    assert "nbd_negotiate_success" in trace and "nbd_blk_aio_attached" not in trace
+    await pair.assert_equal()
+
+
+async def test_a_replica_that_hangs_before_the_first_probe_ends_the_join(
+    pair: Pair, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await pair.start()
+    server, ensure = await pair.serve(), nbd_server.ensure
+
+    async def freeze_first(*arguments: Any) -> None:
+        freeze(server)
+        await pair.request("scsi0", "aio_write -q 20M 64k")
+        await ensure(*arguments)
+
+    monkeypatch.setattr(nbd_server, "ensure", freeze_first)
+    monkeypatch.setattr(graph, "SILENCE_S", 1.0)
+    with pytest.raises(ReplicaFailed):
+        await pair.graph.join(server.endpoint, BITMAP)
+    await pair.assert_alone()
 
 
 async def test_points_in_time_work_in_sync_and_survive_a_release(pair: Pair) -> None:

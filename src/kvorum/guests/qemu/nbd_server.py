@@ -3,7 +3,7 @@
 Only this module knows the server's socket. Clients come through an entrance, so that none can hang QEMU::
 
     await ensure(guest, files)
-    await guest.monitor.execute("block-export-add", export)
+    await guest.monitor.execute("block-export-add", export(id, node, name))
     async with entrance(guest, files, "nbd-x") as path: ...
 
 QEMU *drains* its disks for many commands: it holds new requests, and waits for the others. Its main loop and
@@ -86,6 +86,16 @@ def _new_socket(monitor: Monitor, vmid: int, files: RunFiles, name: str) -> sock
         return files.listen(vmid, [name])[name]
     except OSError as error:
         raise GuestError(f"{monitor.name}: its disks can't be served: {error}") from error
+
+
+def export(id: str, node: str, name: str) -> dict[str, object]:
+    """Returns the arguments of ``block-export-add`` for a block node, which clients open as ``name``.
+
+    The export keeps the node's disk in its present thread. Otherwise QEMU 10 moves the disk when a virtio
+    device pauses or another node comes or goes. It then aborts if a client is just leaving
+    (``blk_aio_attached`` in nbd/server.c), or hangs forever if a request waits for the graph's lock.
+    """
+    return {"type": "nbd", "id": id, "node-name": node, "name": name, "fixed-iothread": True}
 
 
 @contextlib.asynccontextmanager

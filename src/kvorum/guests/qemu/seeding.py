@@ -115,10 +115,9 @@ async def exported(
     try:
         await nbd_server.ensure(guest, files)
         for key, node in nodes.items():
-            export = {"type": "nbd", "id": _EXPORT + key, "node-name": node, "name": key}
+            export = nbd_server.export(_EXPORT + key, node, key)
             bitmap = {"bitmaps": [bitmaps[node]]} if node in bitmaps else {}
-            # QEMU 10 aborts if a client leaves just when a pause moves a virtio disk to the main thread.
-            await monitor.execute("block-export-add", {**export, **bitmap, "fixed-iothread": True})
+            await monitor.execute("block-export-add", {**export, **bitmap})
         async with nbd_server.entrance(guest, files, "nbd-s") as path:
             yield path
     finally:

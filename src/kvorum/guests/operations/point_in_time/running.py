@@ -187,12 +187,9 @@ async def export(guest: DiskHost, layer: Layer, names: Mapping[str, str], bitmap
         if key != "tpmstate0":
             node = {"driver": "snapshot-access", "node-name": view, "file": layer.filter + key}
             commands.append(("blockdev-add", {**node, "discard": "unmap"}))
-        arguments: dict[str, object] = {"type": "nbd", "id": view, "node-name": view, "name": name}
+        arguments = nbd_server.export(view, view, name)
         # The view itself rejects writes. The export is writable only because ``NbdClient.forget`` needs trim.
         arguments["writable"] = key != "tpmstate0"
-        # With each node that comes or goes, QEMU 10 tries to move the disk to its main thread. It then drains
-        # a movable view while it holds the graph's lock, and a reader's request hangs the guest forever.
-        arguments["fixed-iothread"] = True
         if key in bitmaps:
             arguments["bitmaps"] = [{"node": block_nodes.disk_node(nodes, key), "name": bitmaps[key]}]
         commands.append(("block-export-add", arguments))

@@ -160,6 +160,7 @@ class Graph:
             raise GuestError(f"VM {guest.vmid} is paused: {guest.io_error_message}")
         try:
             disks = await self._build(endpoint)
+            await self._put_into_use(endpoint.session, disks)
             copying = asyncio.create_task(self._copy(disks, bitmap, progress))
             watching = asyncio.create_task(self._watch(endpoint.session, keys))
             if watching in await until_first(copying, watching):
@@ -181,8 +182,19 @@ class Graph:
         await self._reopen(nodes.raw(Part.LEG + key, Part.STUB + key) for key in disks)
         for key in disks:
             await self._execute("blockdev-add", nodes.quorum(endpoint.session, key))
-        await self._export_links(disks)
         return disks
+
+    async def _put_into_use(self, session: str, disks: Mapping[str, str]) -> None:
+        """Send the guest's writes through the quorums, and export the links.
+
+        An export keeps its link in one thread. So it comes last, when the link has its disk's thread.
+        """
+        legs = [nodes.raw(Part.LEG + key, disk) for key, disk in disks.items()]
+        switches = [block_nodes.switch(disk, Part.QUORUM + key) for key, disk in disks.items()]
+        self._guest.replica_session = session
+        await self._reopen([*legs, *switches])
+        async with self._yanking(SILENCE_S):  # QEMU waits for the guest's writes, and no probe runs yet
+            await self._export_links(disks)
 
     async def _connect(self, endpoint: Endpoint) -> dict[str, str]:
         """Add the switches and the children of the quorums. Returns each disk's block node."""
@@ -211,7 +223,7 @@ class Graph:
             if only_if_joined and nodes.JOINED not in await self._nodes():
                 return  # a release has begun, which can't delete an exported link
             for link in links:
-                await self._execute("block-export-add", {"type": "nbd", "id": link, "node-name": link})
+                await self._execute("block-export-add", nbd_server.export(link, link, link))
 
     async def join_before_arrival(self, endpoint: Endpoint) -> None:
         """Put the quorums into a QEMU that waits for a migrating guest. Raises ``GuestError``.
@@ -236,10 +248,7 @@ class Graph:
                 await self._execute("blockdev-set-active", {"node-name": name, "active": active})
 
     async def _copy(self, disks: Mapping[str, str], bitmap: str, progress: Progress) -> None:
-        """Put the quorums into use, and copy the blocks that the replica lacks."""
-        legs = [nodes.raw(Part.LEG + key, disk) for key, disk in disks.items()]
-        switches = [block_nodes.switch(disk, Part.QUORUM + key) for key, disk in disks.items()]
-        await self._reopen([*legs, *switches])
+        """Copy the blocks that the replica lacks."""
         for key, disk in disks.items():
             await self._execute("transaction", {"actions": _copy_actions(key, disk, bitmap)})
         for job in await self._concluded_jobs(progress):

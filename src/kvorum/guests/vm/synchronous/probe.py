@@ -52,8 +52,8 @@ class Probe:
     def close(self) -> None:
         """Close the connection as soon as QEMU has ended the export.
 
-        QEMU 10 aborts if a client leaves just when a disk changes its I/O thread (``blk_aio_attached``). A
-        virtio disk does that whenever the guest pauses, and a failed replica pauses the guest.
+        A failed replica pauses the guest, and a client that leaves just then can abort QEMU if 0.6 has added
+        the export (see ``nbd_server.export``).
         """
         if self._streams is not None:
             start_task(_close_at_end(self._streams), keep_in=_closing, name="end of a probe")
