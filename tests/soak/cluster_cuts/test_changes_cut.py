@@ -12,12 +12,14 @@ import os
 import random
 import time
 from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
 from typing import TYPE_CHECKING
 
 import pytest
 from change_cases import CHANGES, Case, all_cases
-from change_walk import Walk
+from change_walk import COMMAND_S, Walk
 from depth import SOAK
+from held import arm, held
 from lab_cluster import Cluster
 
 from kvorum.devtools.lab.plan import Plan
@@ -49,3 +51,23 @@ def test_a_fault_leaves_all_or_nothing(make_lab: Callable[[Plan], Lab], change: 
     if not cases:
         pytest.skip("no case of this change is selected")
     walk(make_lab(Plan(3)), random.Random(SEED).sample(cases, math.ceil(len(cases) * SHARE)))
+
+
+@pytest.mark.timeout(1200)
+def test_a_new_address_ends_while_corosync_hangs(make_lab: Callable[[Plan], Lab]) -> None:
+    """A partition of n1 from n2 alone can have this effect, but doesn't always."""
+    cluster = Cluster(make_lab(Plan(3)))
+    walker, point = Walk(cluster), "before corosync reloads"
+    walker.prepare("address")
+    state = walker.read_state("n1")
+    cluster.until_gone("n1", "/var/lib/kvorum/corosync-trial.json")  # the last join has that point too
+    arm(cluster, "n1", point)
+    with ThreadPoolExecutor(1) as pool:
+        command = pool.submit(cluster.run, "n1", *walker.command("address", "n1", "n2"), timeout_s=COMMAND_S)
+        with held(cluster, "n1"):
+            cluster.run_ok("n1", "systemctl", "kill", "--signal=STOP", "corosync")
+        result = command.result()
+    assert result.returncode and "all changes were reverted" not in result.stderr, result
+    cluster.run_ok("n1", "systemctl", "kill", "--signal=CONT", "corosync")
+    case = Case("address", "T", point, "frozen Corosync", late=True)
+    walker.wait_until_consistent(case, "n1", (state["votes"], state["addresses"]))

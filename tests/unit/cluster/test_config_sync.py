@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import traceback
 from collections.abc import Mapping
 from pathlib import Path
@@ -33,7 +34,7 @@ from kvorum.cluster.methods.votes import NewVotes, Votes
 from kvorum.cluster.qdevice.device import Device, with_device
 from kvorum.cluster.saga import State
 from kvorum.core.background import cancelled_on_exit
-from kvorum.core.errors import Conflict, KvorumError, ParameterError, Unreachable
+from kvorum.core.errors import Conflict, DeadlineExceeded, KvorumError, ParameterError, Unreachable
 from kvorum.core.paths import Paths
 from kvorum.core.reconciler import until
 from kvorum.server.cluster_files import CLUSTER_FILES
@@ -220,6 +221,21 @@ async def test_a_version_that_corosync_refuses_is_rolled_back_everywhere(
     assert local(cluster).text == OLD.text, "the file on disk must match the running version"
     assert stored(store).text == OLD.with_version(7).text
     assert "corosync refused version 6" in store.published(REFUSED)["n1"].decode()
+
+
+async def test_a_silent_corosync_has_refused_nothing(
+    store: MemoryStore, cluster: Cluster, corosync: Corosync, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def silent() -> None:
+        raise DeadlineExceeded("corosync on this node does not answer")
+
+    await store.write("corosync.conf", NEW.text)
+    follower = CorosyncConfiguration.of(cluster, Nobody(), print)
+    with monkeypatch.context() as patch:
+        patch.setattr(corosync, "version", silent)
+        await follower.apply_and_publish()
+    await follower.apply_and_publish()
+    assert corosync.runs.version == NEW.config_version and stored(store).text == NEW.text
 
 
 async def test_a_busy_corosync_is_asked_again_and_has_refused_nothing(
@@ -509,6 +525,17 @@ async def test_a_node_stops_corosync_until_the_others_list_its_new_address(
     await follower.catching_up.catch_up()
     await follower.catching_up.pause_for_readdress()
     assert stopped == ["pause", "restart"] and local(cluster).text == READDRESSED.text
+
+
+async def test_the_event_loop_never_asks_corosync_during_a_change_of_an_address(
+    store: MemoryStore, cluster: Cluster, corosync: Corosync, stopped: list[str], monkeypatch
+) -> None:
+    running, threads = corosync.running, set()
+    monkeypatch.setattr(corosync, "running", lambda: threads.add(threading.current_thread()) or running())
+    await store.write(FILE, PendingLinkChange(moving(), "n2").text())
+    await store.write("corosync.conf", WITHOUT_N1.text)
+    await CorosyncConfiguration.of(cluster, Others({}), print)._step()
+    assert stopped == ["pause"] and threading.current_thread() not in threads
 
 
 async def test_a_node_that_is_no_part_of_an_unended_change_stays(

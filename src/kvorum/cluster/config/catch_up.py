@@ -80,7 +80,7 @@ class CatchingUp:
 
     async def pause_for_readdress(self) -> None:
         """Stop Corosync while this node's address is being changed, so that no peer sees the old address."""
-        if not self.is_readdressing() or self._is_changing():
+        if not await asyncio.to_thread(self.is_readdressing) or self._is_changing():
             return
         if await asyncio.to_thread(self._corosync.version) is None:
             return

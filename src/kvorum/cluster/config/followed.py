@@ -25,8 +25,10 @@ async def wait_until_applied(store: Store, version: int, *, timeout: float = 15.
             for m in store.membership.members
             if m.online and parse_config_version(versions.get(m.name)) < version
         ]
-        if store.node in lagging and (await asyncio.to_thread(running_version) or 0) >= version:
-            lagging.remove(store.node)  # without quorum, this node can't publish its version
+        if store.node in lagging:  # without quorum, this node can't publish its version
+            async with asyncio.timeout(timeout):  # Corosync may hang
+                if (await asyncio.to_thread(running_version) or 0) >= version:
+                    lagging.remove(store.node)
         return not lagging
 
     with contextlib.suppress(TimeoutError):

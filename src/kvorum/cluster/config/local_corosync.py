@@ -20,7 +20,10 @@ class NotNow(KvorumError):
 
 
 class LocalCorosync:
-    """Queries and controls this node's Corosync. All calls block while Corosync is frozen."""
+    """Queries and controls this node's Corosync.
+
+    While Corosync hangs, a call blocks, or raises ``DeadlineExceeded``.
+    """
 
     def version(self) -> int | None:
         """Returns the config_version that Corosync runs, or ``None`` if Corosync is not running."""

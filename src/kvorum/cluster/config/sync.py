@@ -35,7 +35,7 @@ from kvorum.cluster.join.create_join import CONFIGURATION, Cluster
 from kvorum.cluster.links.pending_change import FILE as LINK_CHANGE
 from kvorum.core import clock
 from kvorum.core.background import cancelled_on_exit
-from kvorum.core.errors import KvorumError
+from kvorum.core.errors import DeadlineExceeded, KvorumError
 from kvorum.core.reconciler import TICK_S, Reconciler, until
 from kvorum.store import File, Store
 from kvorum.store.corosync import Configuration, Running, judge
@@ -140,7 +140,7 @@ class CorosyncConfiguration:
         await _logging_errors(self.catching_up.pause_for_readdress, self.catching_up.catch_up)
         if self._local.trial is not None and self._running is None:
             await clock.sleep(TRIAL_EVERY_S)  # the events of a failing start must not use up the attempts
-        return self._poll_interval_s()
+        return await asyncio.to_thread(self._poll_interval_s)
 
     def _poll_interval_s(self) -> float | None:
         if self.catching_up.is_readdressing():
@@ -265,7 +265,7 @@ class CorosyncConfiguration:
             await asyncio.to_thread(
                 self._local.reload_if_behind
             )  # a frozen Corosync would block the event loop
-        except NotNow:
+        except (NotNow, DeadlineExceeded):
             raise
         except KvorumError:
             await self._handle_refusal()

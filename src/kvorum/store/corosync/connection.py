@@ -6,6 +6,9 @@
 Corosync needs a handle for each of its services. Inside of ``kept``, each is opened at its first use, and
 again after Corosync's restart. Elsewhere, as in a command, a handle ends with its block. A handle takes
 megabytes of shared memory, so rare calls such as a reload open their own.
+
+Corosync's library has no time limit. So the first call to a Corosync that hangs waits until it recovers, and
+only the later calls give up.
 """
 
 from __future__ import annotations
@@ -15,9 +18,12 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import cast
 
+from kvorum.core.errors import DeadlineExceeded
 from kvorum.store.corosync.errors import CorosyncGone
 from kvorum.store.corosync.handle import Handle
 
+SILENCE_S = 20.0
+"""How long a call waits for an earlier one. While its members change, Corosync holds calls for seconds."""
 _lock = threading.RLock()
 _handles: dict[object, Handle] = {}
 _keepers: list[None] = []
@@ -26,18 +32,27 @@ _keepers: list[None] = []
 
 @contextlib.contextmanager
 def connected[H: Handle](open_handle: Callable[[], H]) -> Iterator[H]:
-    """Yields the handle of ``open_handle``, after running its callbacks. Raises ``CorosyncError``."""
+    """Yields the handle of ``open_handle``, after running its callbacks. Raises ``CorosyncError``.
+
+    Raises ``DeadlineExceeded`` if Corosync hangs, because callers take a ``CorosyncError`` for a stopped one.
+    """
     if not _keepers:
         with open_handle() as own:
             yield own
         return
-    with _lock:
+    if not _lock.acquire(timeout=SILENCE_S):
+        raise DeadlineExceeded(
+            "corosync on this node does not answer; check that each node reaches every other node"
+        )
+    try:
         if (handle := _handles.get(open_handle)) is not None:
             with contextlib.suppress(CorosyncGone):
                 handle.dispatch()  # closes the handle if its Corosync has ended
         if handle is None or handle.closed:
             handle = _handles[open_handle] = open_handle()
         yield cast(H, handle)
+    finally:
+        _lock.release()
 
 
 @contextlib.contextmanager
