@@ -527,15 +527,27 @@ async def test_a_node_stops_corosync_until_the_others_list_its_new_address(
     assert stopped == ["pause", "restart"] and local(cluster).text == READDRESSED.text
 
 
-async def test_the_event_loop_never_asks_corosync_during_a_change_of_an_address(
+async def test_a_node_stops_corosync_for_its_new_address_even_if_corosync_hangs(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, stopped: list[str], monkeypatch
 ) -> None:
-    running, threads = corosync.running, set()
-    monkeypatch.setattr(corosync, "running", lambda: threads.add(threading.current_thread()) or running())
+    """Otherwise a node that has dropped it keeps the others' Corosync hanging, even on a sound network."""
+    has_ended = threading.Event()
+
+    def hang() -> None:
+        assert threading.current_thread() is not threading.main_thread(), "the event loop would hang"
+        has_ended.wait(30)
+
+    for call in ("version", "running"):
+        monkeypatch.setattr(corosync, call, hang)
+    monkeypatch.setattr(config_catch_up, "ASK_S", 0.01)
     await store.write(FILE, PendingLinkChange(moving(), "n2").text())
     await store.write("corosync.conf", WITHOUT_N1.text)
-    await CorosyncConfiguration.of(cluster, Others({}), print)._step()
-    assert stopped == ["pause"] and threading.current_thread() not in threads
+    step = asyncio.create_task(CorosyncConfiguration.of(cluster, Others({}), print)._step())
+    try:
+        assert await until(lambda: list(stopped), every_s=0.01, within_s=10) == ["pause"]
+    finally:
+        has_ended.set()
+        await step
 
 
 async def test_a_node_that_is_no_part_of_an_unended_change_stays(

@@ -12,6 +12,7 @@ The module also keeps Corosync stopped while this node's address on link 0 chang
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import logging
 import math
 import time
@@ -67,7 +68,7 @@ class CatchingUp:
     def is_readdressing(self) -> bool:
         """Returns whether this node is temporarily removed from corosync.conf for an address change."""
         record, file = self._store.read(LINK_CHANGE), self._store.read(CONFIGURATION)
-        if record is None or file is None or (current := self._local.effective_config()) is None:
+        if record is None or file is None or (current := self._local.on_disk()) is None:
             return False
         try:
             change, stored = PendingLinkChange.read(record.text).change, Configuration.read(file.text)
@@ -79,11 +80,17 @@ class CatchingUp:
         return is_newer and is_temporarily_removed(change, self._store.node, stored)
 
     async def pause_for_readdress(self) -> None:
-        """Stop Corosync while this node's address is being changed, so that no peer sees the old address."""
-        if not await asyncio.to_thread(self.is_readdressing) or self._is_changing():
+        """Stop Corosync while this node's address is being changed, so that no peer sees the old address.
+
+        This needs no answer from Corosync. If only one other node has dropped this node, Corosync can hang
+        until this node stops it.
+        """
+        if not self.is_readdressing() or self._is_changing():
             return
-        if await asyncio.to_thread(self._corosync.version) is None:
-            return
+        with contextlib.suppress(TimeoutError):
+            async with asyncio.timeout(ASK_S):
+                if await asyncio.to_thread(self._corosync.version) is None:
+                    return
         _logger.warning(
             "the cluster is changing the address of this node; stopping corosync until the change is done"
         )

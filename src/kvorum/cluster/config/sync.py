@@ -140,7 +140,7 @@ class CorosyncConfiguration:
         await _logging_errors(self.catching_up.pause_for_readdress, self.catching_up.catch_up)
         if self._local.trial is not None and self._running is None:
             await clock.sleep(TRIAL_EVERY_S)  # the events of a failing start must not use up the attempts
-        return await asyncio.to_thread(self._poll_interval_s)
+        return self._poll_interval_s()
 
     def _poll_interval_s(self) -> float | None:
         if self.catching_up.is_readdressing():
@@ -174,6 +174,7 @@ class CorosyncConfiguration:
 
     async def _apply(self) -> None:
         await self._await_acknowledgement()
+        await self.catching_up.pause_for_readdress()  # before any call that can wait for Corosync
         try:
             staged = await asyncio.to_thread(self.stage, self._acknowledged)
         except AddressMoved as error:
