@@ -12,6 +12,7 @@ from pathlib import Path
 import three_nodes
 from three_nodes import ThreeNodes, running_cluster
 
+from kvorum.guests.qemu.qmp import Monitor
 from kvorum.storage import Storages
 from kvorum.storage.kinds.lvm.thin import LvmThinStorage
 from kvorum.storage.kinds.zfspool.storage import ZfsPoolStorage
@@ -52,6 +53,7 @@ async def cluster_with_pools(kind: str, pool_mib: int = 256) -> AsyncIterator[Th
 
     three_nodes.DEADLINE_S = 600.0  # the processor is emulated
     Storages.state.__defaults__ = (60.0,)
+    Monitor.execute.__kwdefaults__["deadline_s"] = 120.0
     storage_class.open = classmethod(open_own_pool)
     settings = {"pool": "own", "sparse": 1} if is_zfs else {"vgname": "own", "thinpool": "data"}
     with contextlib.ExitStack() as stack:

@@ -88,11 +88,12 @@ TIMING = Timing(interval=0.2, lease=2.0, watchdog=1.0, margin=0.5, silence=1.0, 
 _STORAGES = "storage.cfg"
 
 
-async def until(condition: Callable[[], object]) -> None:
-    """Wait until ``condition`` returns a true value. Raises ``TimeoutError`` after ``DEADLINE_S``."""
+async def until[T](condition: Callable[[], T | None]) -> T:
+    """Returns the first true value of ``condition``. Raises ``TimeoutError`` after ``DEADLINE_S``."""
     async with asyncio.timeout(DEADLINE_S):
-        while not condition():
+        while not (value := condition()):
             await asyncio.sleep(0.02)
+    return value
 
 
 @dataclass(frozen=True, slots=True)

@@ -15,7 +15,9 @@ from own_pools import STORAGE, cluster_with_pools
 async def main(kind: str, seed: str, steps: str) -> None:
     logging.root.addHandler(log := logging.handlers.BufferingHandler(sys.maxsize))
     async with cluster_with_pools(kind) as cluster:
-        await LedgerWalk(await site_for(cluster, log.buffer, STORAGE), int(seed)).run(steps=int(steps))
+        site = await site_for(cluster, log.buffer, STORAGE)
+        site.deadline_s = 1200.0  # on the emulated processor, HA's move of a VM can take over six minutes
+        await LedgerWalk(site, int(seed)).run(steps=int(steps))
     print("the walk has passed")
 
 

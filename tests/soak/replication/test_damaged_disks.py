@@ -212,6 +212,6 @@ async def test_a_replica_does_not_age_while_the_guest_waits_with_a_damaged_disk(
     await trouble(cluster, 100)
     monkeypatch.setattr(facts, "time", SimpleNamespace(time=lambda: time.time() + 3600))
     await cluster.call("PUT", resource, {"max_relocate": 1})
+    record = await until(lambda: failover.read(cluster.store, 100))  # n1 runs, and soon clears it away
     await until(lambda: cluster.runs_on(100) == "n2")
-    record = failover.read(cluster.store, 100)
-    assert cluster.read(100) == 7 and record is not None and record.lost_s < 600
+    assert cluster.read(100) == 7 and record.lost_s < 600

@@ -46,9 +46,9 @@ async def test_a_session_outlives_restarts_and_a_damaged_disk_fails_over_to_it(w
 
     cluster.image("n1", VolumeId.parse(cluster.config(100).disks["scsi1"].file)).unlink()
     cluster["n1"].service(GuestManager).require_running(100).process.signal(signal.SIGKILL)
+    record = await until(lambda: failover.read(cluster.store, 100))  # n1 runs, and soon clears it away
     await world.witness.sees_writes("n2")
-    record = failover.read(cluster.store, 100)
-    assert record is not None and record.damaged and record.lost_s == 0
+    assert record.damaged and record.lost_s == 0
 
 
 @pytest.mark.parametrize("step", ["complete", "clean_up"])
