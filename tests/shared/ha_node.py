@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import time
 from collections.abc import AsyncIterator, Callable, Coroutine, Sequence
 from pathlib import Path
 
@@ -140,6 +141,26 @@ class Held(DescriptorStore):
         pass
 
 
+class SteadyClock:
+    """The real time, which stands still within a turn of the event loop.
+
+    An LRM resets its node if the lease ends while it feeds the watchdog. With ``FAST``'s short interval, a
+    busy machine would often interrupt it just there. test_ha_guard.py tests that reset.
+    """
+
+    def __init__(self) -> None:
+        self._now: float | None = None
+
+    def __call__(self) -> float:
+        if self._now is None:
+            self._now = time.monotonic()
+            asyncio.get_running_loop().call_soon(self._go_on)
+        return self._now
+
+    def _go_on(self) -> None:
+        self._now = None
+
+
 async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(20):
         while not condition():
@@ -171,7 +192,8 @@ class World:
     async def lrm_running(self) -> AsyncIterator[Lrm]:
         for folder in (self.paths.run, self.paths.state):
             folder.mkdir(parents=True, exist_ok=True)
-        lrm = Lrm(self.store, self.paths, Held(), timing=FAST, watchdog=str(self.device.path))
+        watchdog = str(self.device.path)
+        lrm = Lrm(self.store, self.paths, Held(), timing=FAST, watchdog=watchdog, clock=SteadyClock())
         async with listening(lrm, self.paths.run), cancelled_at_the_end(lrm.run()):
             yield lrm
         for link in lrm._links:  # as when its process ends

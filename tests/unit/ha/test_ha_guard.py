@@ -353,6 +353,17 @@ def test_a_reset_does_not_depend_on_the_driver(machine: Machine, cause: str) -> 
     assert machine.sysrq.read_text() == "b"
 
 
+def test_a_lease_that_ends_during_a_feeding_resets_the_node(machine: Machine, monkeypatch: Patch) -> None:
+    machine.add(softdog())
+    guard, lease = machine.start(), machine.lease()
+    guard.protect(lease, needed=True, stored_s=0)
+    assert not guard.is_resetting
+    (device,) = guard.armed.values()
+    monkeypatch.setattr(device, "feed", lambda: setattr(machine, "now", lease.until))
+    guard.protect(lease, needed=True, stored_s=0)
+    assert machine.sysrq.read_text() == "b"
+
+
 def test_a_watchdog_that_can_not_be_fed_stays_armed_and_is_opened_again(machine: Machine) -> None:
     machine.add(chip := softdog())
     guard = machine.start()
