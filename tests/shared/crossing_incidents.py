@@ -96,6 +96,11 @@ class Incidents:
             entries[:] = [r for r in rows if r["code"] == "guest-disk-failed" and r["values"]["vmid"] == vmid]
             return [] if entries else [f"no problem names the disk of VM {vmid}"]
 
+        async def unnoticed() -> list[str]:
+            rows = await api.get("/cluster/ha/status/current")
+            causes = [row.get("kvorum-waits", {}).get("cause") for row in rows if row.get("sid") == guest.sid]
+            return [] if causes == ["damaged"] else [f"HA's status does not name the disk of VM {vmid}"]
+
         async def unmoved() -> list[str]:
             return [f"VM {vmid} stays on its dead disk"] * (judge.counts_on(vmid, since) in ("", node))
 
@@ -107,6 +112,8 @@ class Incidents:
         since = time.time()
         await self._site.fail_writes(node, (await api.get(f"{await api.vm(vmid)}/status/current"))["pid"])
         if not (has_limit or guest.is_sync):
+            if guest.managed:
+                await api.until_none(unnoticed)
             await api.until_none(unlisted)
             self._note(f"  Kvorum says: {entries[0]['message']} {entries[0]['remedy']}")
             judge.put_at_risk(vmid, since - entries[0]["values"]["seconds"] - ROUNDING_S)

@@ -303,10 +303,11 @@ class Status:
     This delay does not apply to a move that an administrator requests.
     """
     avoided_nodes: tuple[str, ...] = ()
-    """The nodes on which the guest failed to start before it started on another node.
+    """The nodes on which the guest has failed to start, or on which its disk has failed.
 
-    HA chooses these nodes last, so failback does not return the guest to them. A node leaves this list when
-    it goes offline or into maintenance, or when the guest starts on it. Stopping the guest clears the list.
+    Once the guest has left such a node, HA chooses it last, so failback does not return the guest to it.
+    A node leaves this list when it goes offline or into maintenance, or when the guest starts on it or
+    migrates to it. Stopping the guest clears the list.
     """
     error: str = ""
     """Why the latest start, stop or move has failed. The next successful one clears it."""

@@ -17,6 +17,9 @@ from way_back import go_back
 from kvorum.cli.arguments import Presentation
 from kvorum.cli.output.timeline import listing
 from kvorum.guests.lifecycle.manager import GuestManager
+from kvorum.ha.model import Status
+from kvorum.ha.settings.changes import read_status
+from kvorum.ha.status.reports import crm_reports
 from kvorum.replication.copies.last_state import LastStates
 from kvorum.replication.copies.point_snapshots import UNDO_NOTE
 
@@ -34,6 +37,10 @@ async def problem(cluster: ThreeNodes, code: str = "guest-disk-failed") -> dict[
                 if row["code"] == code:
                     return dict(row)
             await asyncio.sleep(0.5)
+
+
+def ha_entry(cluster: ThreeNodes) -> Status:
+    return read_status(cluster.store).resources["vm:100"]
 
 
 async def start_asynchronous(world: World, storage: str = "local") -> None:
@@ -64,9 +71,12 @@ async def test_an_older_replica_takes_one_command_that_names_the_loss(world: Wor
     fail_writes(cluster)
     remedy = (await problem(cluster))["remedy"]
     assert "lose up to" in remedy and remedy.endswith(f"pvesr recover 100 {JOB}")
+    await until(lambda: any("vm:100" in each.waiting for each in crm_reports(cluster["n1"].store).values()))
     assert cluster.runs_on(100) == "n1"
     task = await cluster.run("POST", "/kvorum/copies/100/recover", {"copy": JOB})
     assert "lacks up to" in task.log and cluster.runs_on(100) == "n2"
+    await until(lambda: (entry := ha_entry(cluster)).running and entry.node == "n2")
+    assert ha_entry(cluster).avoided_nodes == ("n1",), "no rule may lead back to the failed disk"
 
 
 @pytest.mark.parametrize("is_in_sync", [False, True])

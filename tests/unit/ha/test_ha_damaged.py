@@ -7,6 +7,7 @@ from dataclasses import replace
 
 import pytest
 
+from kvorum.guests.placement.affinity import Constraints, NodeAffinity
 from kvorum.ha.agent import Action, Agent, Job, finish, plan
 from kvorum.ha.manager.decisions import decide
 from kvorum.ha.manager.round import Decisions, Facts, Lock, Takeover
@@ -15,6 +16,7 @@ from kvorum.ha.model import (
     FailedDisk,
     ManagerStatus,
     Mode,
+    Move,
     Node,
     NodeState,
     Request,
@@ -32,7 +34,7 @@ class Guest:
 
     def __init__(self, **resource: object) -> None:
         self.resource = replace(Resource(SID, node="n1", copies={"n2": 1.0, "n3": 2.0}), **resource)
-        self.now = 0.0
+        self.now, self.rules = 0.0, Constraints()
         self.nodes = {name: Node(name) for name in ("n1", "n2", "n3")}
         entry = Status(State.STARTED, "n1", "first", seen=True, running=True)
         self.record = ManagerStatus({SID: entry}, dict.fromkeys(self.nodes, NodeState.ONLINE))
@@ -46,7 +48,7 @@ class Guest:
         results = {self.status.uid: result} if result else {}
         nodes = {name: replace(node, results=results) for name, node in self.nodes.items()}
         resource = self.resource.with_failed_disk(disk, self.status)
-        decisions = decide(self.record, Facts(nodes, {SID: resource}, now=self.now))
+        decisions = decide(self.record, Facts(nodes, {SID: resource}, self.rules, now=self.now))
         self.record = parse_status(render_status(decisions.status, "n1", 0))
         for takeover in decisions.takeovers:
             self.resource = replace(self.resource, node=takeover.target)
@@ -227,6 +229,63 @@ def test_a_guest_does_not_return_to_its_failed_disk_when_its_replica_is_back() -
         guest.nodes["n1"] = Node("n1", mode=mode)
         assert not guest.report(None).takeovers and guest.status.state is state
     assert [takeover.target for takeover in guest.report(Result.OK).takeovers] == ["n2"]
+
+
+def homebound() -> Guest:
+    """Returns a guest whose rule prefers n1, and which HA does not fail over by itself."""
+    guest = Guest(max_relocate=0)
+    guest.rules = Constraints({SID: NodeAffinity("home", frozenset({SID}), {"n1": 1})})
+    return guest
+
+
+def recover_on_n2(guest: Guest) -> None:
+    """Do what ``pvesr recover`` does. It ends the guest first, and n1 then reports no failed disk."""
+    guest.report(Result.OK)
+    guest.resource = replace(guest.resource, node="n2", copies={"n1": 1.0, "n3": 2.0})
+    guest.report(Result.WRONG_NODE)
+
+
+@pytest.mark.parametrize(
+    ("result", "disk"),
+    [(Result.OK, DISK), (Result.FAILED, DISK), (Result.DAMAGED, None)],
+    ids=["it runs", "its storage is gone", "it can't start"],
+)
+def test_a_rule_does_not_return_a_recovered_guest_to_its_failed_disk(
+    result: Result, disk: FailedDisk | None
+) -> None:
+    guest = homebound()
+    guest.report(result, disk)
+    recover_on_n2(guest)
+    for on_n2 in (None, Result.OK, Result.OK):
+        guest.report(on_n2)
+        assert (guest.status.state, guest.status.node) == (State.STARTED, "n2")
+
+    guest.nodes["n1"] = Node("n1", mode=Mode.MAINTENANCE)  # the disk is replaced
+    guest.record = replace(guest.record, maintenance=frozenset({"n1"}))
+    guest.report(Result.OK)
+    guest.nodes["n1"], guest.record = Node("n1"), replace(guest.record, maintenance=frozenset())
+    guest.report(Result.OK)
+    assert (guest.status.state, guest.status.target) == (State.MIGRATE, "n1")
+
+
+def test_a_rule_returns_a_guest_that_has_left_a_sound_disk() -> None:
+    guest = homebound()
+    recover_on_n2(guest)
+    assert (guest.status.state, guest.status.target) == (State.MIGRATE, "n1")
+
+
+def test_a_migration_to_the_node_of_a_failed_disk_ends_its_avoidance() -> None:
+    guest = homebound()
+    guest.report(Result.OK, DISK)
+    recover_on_n2(guest)
+    guest.report(Result.OK)
+    guest.record = replace(
+        guest.record, resources={SID: replace(guest.status, order=Move(State.MIGRATE, "n1"))}
+    )
+    guest.report(None)
+    guest.resource = replace(guest.resource, node="n1", copies={"n2": 1.0})
+    guest.report(Result.OK)
+    assert (guest.status.node, guest.status.avoided_nodes) == ("n1", ())
 
 
 def test_a_node_that_lacks_the_guest_does_not_vouch_for_its_watchdog() -> None:

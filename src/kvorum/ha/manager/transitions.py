@@ -117,8 +117,7 @@ def _started(round: Round, sid: str, status: Status) -> None:
         else:
             if result is Result.OK:
                 status = _note_running(round, sid, status)
-            if status.avoided_nodes:
-                status = _prune_avoided_nodes(round, sid, status)
+            status = _update_avoided_nodes(round, sid, status)
             if resource.failed_disk is not None and resource.copies is not None and status.running:
                 reason = _why_no_failover(round, sid, status)  # a migration would fail, and end "in sync"
                 round.wait(sid, Cause.DAMAGED, f"A disk on {status.node} has failed. {reason}")
@@ -140,13 +139,17 @@ def _note_running(round: Round, sid: str, status: Status) -> Status:
     return round.amend(sid, error="") if status.error and not status.failed_moves else status
 
 
-def _prune_avoided_nodes(round: Round, sid: str, status: Status) -> Status:
-    """Shorten ``status.avoided_nodes``, the nodes where the guest failed to start. Returns the new status.
+def _update_avoided_nodes(round: Round, sid: str, status: Status) -> Status:
+    """Bring ``status.avoided_nodes`` up to date. Returns the new status.
 
-    The guest's current node is removed from that list. So is each node that is offline or in maintenance,
+    The node of a failed disk is added while the guest still runs there, because its report ends before an
+    administrator's recovery has moved the guest. Each node that is offline or in maintenance is removed,
     because it may come back repaired.
     """
-    avoided = tuple(node for node in status.avoided_nodes if node != status.node and round.online(node))
+    nodes = status.avoided_nodes
+    if round.resources[sid].failed_disk is not None and status.node not in nodes:
+        nodes = (*nodes, status.node)
+    avoided = tuple(filter(round.online, nodes))
     return status if avoided == status.avoided_nodes else round.amend(sid, avoided_nodes=avoided)
 
 
@@ -297,7 +300,8 @@ def _can_move(round: Round, status: Status, order: Move) -> bool:
 def _moving(round: Round, sid: str, status: Status) -> None:
     result, owner = round.result(status), round.resources[sid].node
     if result is Result.OK or (result is Result.WRONG_NODE and owner == status.target):
-        round.amend(sid, failed_moves=0, retry_at=0.0, error="", refused_revision=0)
+        avoided = tuple(node for node in status.avoided_nodes if node != status.target)
+        round.amend(sid, failed_moves=0, retry_at=0.0, error="", refused_revision=0, avoided_nodes=avoided)
         round.change(sid, wanted(round, sid), node=status.target)
     elif result is Result.WRONG_NODE:
         round.log_event("location_fixup", service=sid, node=owner)
