@@ -22,7 +22,7 @@ from kvorum.guests.container.volumes import kernel_nbd
 from kvorum.guests.container.volumes.server import disk_of
 from kvorum.guests.model.config import Disk
 from kvorum.guests.qemu.disks import Drive, blockdev, node_name
-from kvorum.storage.blocks.nbd_handshake import receive_exactly
+from kvorum.storage.blocks.nbd_handshake import REQUEST_MAGIC, receive_exactly
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount the disk")
 
@@ -42,7 +42,7 @@ def host_disk(
 
 
 def ask(connection: socket.socket, command: int, data: bytes = b"", flags: int = 0) -> None:
-    connection.sendall(struct.pack(">IHHQQI", 0x25609513, flags, command, 0, 0, len(data)) + data)
+    connection.sendall(struct.pack(">IHHQQI", REQUEST_MAGIC, flags, command, 0, 0, len(data)) + data)
     assert receive_exactly(connection, 16)[4:8] == bytes(4)
 
 
@@ -100,7 +100,9 @@ def test_a_containers_commit(host_disk: crossing_disks.Disk, tmp_path: Path, for
     assert survives(host_disk, tmp_path, disk_of("local:100/image"), format, as_the_kernel)
 
 
-SKIPS_SYNC = pytest.mark.xfail(strict=True, reason="QEMU 10's threads skip the sync of FUA after a flush")
+SKIPS_SYNC = pytest.mark.xfail(
+    strict=True, raises=AssertionError, reason="QEMU 10's threads skip the sync of FUA after a flush"
+)
 
 
 @pytest.mark.parametrize("format", [pytest.param("raw", marks=SKIPS_SYNC), "qcow2"])
