@@ -222,6 +222,22 @@ async def test_a_guest_that_starts_frozen_waits_for_its_resume(node: Node) -> No
     assert await node.manager.require_running(100).refresh() == "running"
 
 
+@pytest.mark.parametrize("is_complete", [True, False])
+async def test_a_new_daemon_keeps_a_frozen_guest_only_if_its_start_was_complete(
+    node: Node, is_complete: bool
+) -> None:
+    """The disks, cables and limits of an interrupted start may be unfinished."""
+    await configure(node, SMALL + "freeze: 1\n")
+    if is_complete:
+        await node.manager.start(100)
+    else:
+        await (await node.manager.starter.start(node.manager.registry.config(100))).detach()
+    await node.manager.detach()
+    node.rebuild()
+    await attach_all(node.manager)
+    assert (node.manager.running(100) is not None) == is_complete
+
+
 async def test_all_threads_of_a_guest_follow_its_affinity(node: Node) -> None:
     await configure(node, SMALL + "affinity: 0\n")
     await node.manager.start(100)

@@ -69,7 +69,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     Normally, a restarted daemon takes this status as the sign of an interrupted start. But QEMU also enters
     ``prelaunch`` when a paused guest is reset, and such a guest keeps the status when it migrates. So this
-    flag is set by a reset and by an incoming migration.
+    flag is set by a reset, by an incoming migration, and at the end of a start with ``freeze``.
     """
     cpu: str = ""
     """QEMU's ``-cpu`` argument. The record of a very old QEMU lacks it; see ``with_cpu``."""
