@@ -317,15 +317,6 @@ async def zfs() -> None:
     await runs_full(storage, "raw", fill, "zfs destroy ct/f")
 
 
-async def flushes() -> None:
-    """The kernel sends flushes, and no FUA (``test_durable_writes.py``)."""
-    async with daemon() as volumes:
-        await started(volumes, "dir: s1\n\tpath /var/lib/vz", "raw")
-        queue = Path("/sys/block", Path(attachment_of(volumes).entries["rootfs"].device).name, "queue")
-        assert [(queue / name).read_text() for name in ("write_cache", "fua")] == ["write back\n", "0\n"]
-        await volumes.release(CT)
-
-
 async def unprobed() -> None:
     """udev looks into no container's volume."""
     for storage in ("btrfs: s1\n\tpath /mnt/b", "dir: s1\n\tpath /var/lib/vz"):

@@ -22,7 +22,7 @@ def walk(machine: Vm, *checks: str) -> None:
 
 
 def test_served_volumes_survive_what_they_can_and_never_hang(real_kernel: Vm) -> None:
-    walk(real_kernel, "flushes", "held", "raw", "qcow2", "full")
+    walk(real_kernel, "held", "raw", "qcow2", "full")
 
 
 def test_a_point_in_time_is_taken_and_mounted_through_the_kernels_driver(real_kernel: Vm) -> None:

@@ -17,7 +17,7 @@ from pathlib import Path
 
 from kvorum.core.guest_errors import GuestError, QmpError
 from kvorum.guests.model.config import Disk
-from kvorum.guests.qemu import locks
+from kvorum.guests.qemu import fua, locks
 from kvorum.guests.qemu.disks import Drive, blockdev, bypasses_host_cache, fd_set, is_read_only, lock_fd_set
 from kvorum.guests.qemu.process import Identity
 from kvorum.guests.qemu.qmp import Monitor
@@ -51,7 +51,7 @@ async def add_node(monitor: Monitor, vmid: int, key: str, disk: Disk, drive: Dri
     """
     try:
         await hand_over(monitor, vmid, key, disk, drive)
-        await monitor.execute("blockdev-add", blockdev(key, disk, drive))
+        await fua.add_node(monitor, blockdev(key, disk, drive))
     except BaseException:
         if drive.pass_fd or drive.lock is not None:
             await remove_fd_set(monitor, key)

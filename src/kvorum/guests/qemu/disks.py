@@ -102,7 +102,7 @@ def bypasses_host_cache(disk: Disk, drive: Drive) -> bool:
 
 
 def blockdev(key: str, disk: Disk, drive: Drive) -> dict[str, object]:
-    """Returns the definition of a disk for ``-blockdev`` and ``blockdev-add``."""
+    """Returns the definition of a disk's block node. A writable disk is opened through the module ``fua``."""
     direct, no_flush = bypasses_host_cache(disk, drive), ignores_flushes(disk)
     read_only = is_read_only(disk)
     cache = {"direct": direct, "no-flush": no_flush}

@@ -82,7 +82,7 @@ def _parts(options: Mapping[str, Any], is_written: bool) -> Iterator[tuple[Mappi
 
 def node(
     source: Source, *, read_only: bool = True, direct: bool = False, active: bool = True
-) -> dict[str, object]:
+) -> dict[str, Any]:
     """Returns the ``--blockdev`` options that open an image as a block node, ``direct`` with O_DIRECT.
 
     A node that is not ``active`` needs QEMU 10. Another process may change its image until it is activated.

@@ -56,7 +56,7 @@ class OutrunMonitor:
 
 
 async def move(monitor, seed=None):
-    await mirror.mirror_until_synced(monitor, "scsi0", {}, Mock(), 0, seed)
+    await mirror.mirror_until_synced(monitor, "scsi0", {"driver": "qcow2"}, Mock(), 0, seed)
 
 
 async def migrate_or_clone(monitor, seed=None):

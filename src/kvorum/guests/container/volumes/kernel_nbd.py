@@ -25,12 +25,6 @@ _CONTROLLER, _GET_FAMILY, _FAMILY_ID, _FAMILY_NAME = 16, 3, 1, 2
 _CONNECT, _DISCONNECT, _RECONFIGURE = 1, 2, 3
 _INDEX, _SIZE, _BLOCK_SIZE, _TIMEOUT, _SERVER_FLAGS = 1, 2, 3, 4, 5
 _SOCKETS, _DEAD_TIMEOUT, _BACKEND = 7, 8, 10
-_SEND_FUA = 1 << 3
-"""The export's flag for FUA. The kernel does not get it, and so sends a write and then a flush.
-
-Without direct I/O, QEMU 10 does not sync a raw volume for a FUA write that follows a flush. ext4 ends each
-transaction with just such a write.
-"""
 
 
 def is_loaded() -> bool:
@@ -93,7 +87,7 @@ def device_of(backend: str) -> str:
 
 
 def _open_export(address: Path, export: str) -> tuple[socket.socket, int, int]:
-    """Do NBD's handshake. Returns the socket, the export's size, and the flags that the kernel may use."""
+    """Do NBD's handshake. Returns the socket, and the export's size and flags."""
     connection = socket.socket(socket.AF_UNIX, socket.SOCK_STREAM)
     try:
         connection.settimeout(_DEADLINE_S)
@@ -103,7 +97,7 @@ def _open_export(address: Path, export: str) -> tuple[socket.socket, int, int]:
     except BaseException:
         connection.close()
         raise
-    return connection, size_bytes, flags & ~_SEND_FUA
+    return connection, size_bytes, flags
 
 
 def _identify(backend: str) -> bytes:

@@ -15,7 +15,7 @@ from kvorum.api.declaration import TaskLog
 from kvorum.core.guest_errors import GuestError, QmpRefused
 from kvorum.core.plain_text import mib
 from kvorum.core.task_lines import detail
-from kvorum.guests.qemu import block_nodes, descriptors, mirror_jobs, seeding, yank
+from kvorum.guests.qemu import block_nodes, descriptors, fua, mirror_jobs, seeding, yank
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.qmp import Monitor
 from kvorum.guests.qemu.seeding import Seed
@@ -51,7 +51,7 @@ async def mirror_until_synced(
     Raises ``GuestError`` if the copy fails, for example because the target storage is full. The caller must
     then clean up with ``cancel_job`` and ``close_others``.
     """
-    await monitor.execute("blockdev-add", dict(target))
+    await fua.add_node(monitor, target)
     job = {job_of(key): key}
 
     def report(states: Sequence[mirror_jobs.State]) -> None:
@@ -133,6 +133,7 @@ async def close_others(monitor: Monitor, key: str) -> None:
     for name in block_nodes.names(key):
         if name != current:
             if name in await block_nodes.query_nodes(monitor):
+                await fua.clean_up(monitor, name)
                 await monitor.execute("blockdev-del", {"node-name": name})
             await descriptors.remove_fd_set(monitor, key, moved=name != node_name(key))
 

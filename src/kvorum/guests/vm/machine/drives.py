@@ -10,6 +10,7 @@ from dataclasses import replace
 
 from kvorum.guests.model.config import Disk
 from kvorum.guests.model.vm_config import VmConfig
+from kvorum.guests.qemu import fua
 from kvorum.guests.qemu.disks import Drive, blockdev, is_read_only, node_name, writes_back
 from kvorum.guests.vm.machine import layout
 from kvorum.guests.vm.machine.firmware import compact
@@ -37,7 +38,7 @@ def arguments(config: VmConfig, drives: Mapping[str, Drive], synchronous: bool =
     for key, disk in disks.items():
         drive = drives.get(key)
         if drive is not None:
-            line += ["-blockdev", compact(blockdev(key, disk, drive))]
+            line += ["-blockdev", compact(fua.opening(blockdev(key, disk, drive)))]
         index = f",bootindex={100 + boot[key]}" if key in boot else ""
         line += ["-device", disk_device(config, key, disk, drive, synchronous) + index]
     return line

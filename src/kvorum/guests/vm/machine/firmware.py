@@ -8,7 +8,7 @@ q35 has this mode, so other guests boot without Secure Boot.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -179,6 +179,6 @@ def _sleep(config: VmConfig) -> Iterator[str]:
         yield f"{device}.disable_{state}={int(not allowed)}"
 
 
-def compact(node: dict[str, object]) -> str:
+def compact(node: Mapping[str, object]) -> str:
     """Returns a block node as JSON for the command line."""
     return json.dumps(node, separators=(",", ":"))

@@ -26,8 +26,8 @@ from kvorum.core.guest_types import GuestType
 from kvorum.guests.model.config import Disk
 from kvorum.guests.model.obstacles import Unavailable
 from kvorum.guests.model.vm_config import VmConfig, cpu_models
-from kvorum.guests.qemu import contents, descriptors, drives, locks
-from kvorum.guests.qemu.disks import Drive
+from kvorum.guests.qemu import contents, descriptors, drives, fua, locks
+from kvorum.guests.qemu.disks import Drive, blockdev
 from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.guests.qemu.heartbeat import NoMonitor
 from kvorum.guests.qemu.host_resources import HostResources
@@ -409,6 +409,8 @@ class QemuStarter:
             if nic.link_down:
                 await guest.set_cable(key, nic)
         for key, disk in config.bus_disks.items():
+            if (drive := launch.drives.get(key)) is not None:
+                await fua.finish(monitor, blockdev(key, disk, drive))
             if limited(disk):
                 await guest.limit(key, disk)
         least_mib = Limits.of(config).least

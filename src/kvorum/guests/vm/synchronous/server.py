@@ -19,7 +19,7 @@ import msgspec
 from kvorum.core import durable, transfer_ports
 from kvorum.core.guest_errors import GuestError, QmpLost
 from kvorum.core.keep.permit import Permit
-from kvorum.guests.qemu import secret
+from kvorum.guests.qemu import fua, secret
 from kvorum.guests.qemu.arguments import AWAIT_DAEMON
 from kvorum.guests.qemu.host_resources import HostResources, PlainHostResources
 from kvorum.guests.qemu.process import Process, start_time
@@ -104,6 +104,8 @@ class ReplicaServer:
             # Without this file, the process is still in pvedaemon's service, whose next start ends it.
             (folder / _RECORD).write_bytes(msgspec.json.encode(record))
             await server._wait_until_ready()
+            for disk in images:
+                await fua.finish(await server._connected(), nodes[disk])
             await resources.keep_beyond_daemon(process.pid, "replica")
         except BaseException:
             await asyncio.shield(server.stop())
@@ -200,7 +202,8 @@ def _arguments(
             options = f"writable=on,allow-inactive=on,writethrough={through}"
             exports.append(f"id=e{name},name={name},node-name={key},{options}")
     credentials, monitor = "tls" if endpoint.key else "", f"fd={control},{AWAIT_DAEMON}"
-    return storage_daemon.arguments(listener, nodes, exports, objects, credentials, monitor)
+    opened = {name: fua.opening(node) for name, node in nodes.items()}
+    return storage_daemon.arguments(listener, opened, exports, objects, credentials, monitor)
 
 
 # Blocking functions, for threads
@@ -230,7 +233,8 @@ def _prepare(
         direct = has_file(image.path) and image.path.exists()
         direct = direct and supports_guest_direct_io(image.path, image.format)
         node = storage_daemon.node(image, read_only=False, direct=direct, active=key not in inactive)
-        nodes[key] = {**node, "detect-zeroes": "unmap"}
+        file = {**node["file"], "node-name": f"image-{key}"}
+        nodes[key] = {**node, "node-name": key, "file": file, "detect-zeroes": "unmap"}
         if key in overlays:
             nodes[VIEW + key] = view_node(image, direct=direct)
             later[key] = overlay_node(overlays[key], direct=direct)

@@ -12,7 +12,7 @@ from kvorum.guests.model.config import Disk
 from kvorum.guests.model.config.devices import STATE_DISKS, THROTTLES
 from kvorum.guests.model.config.drives import is_cloudinit
 from kvorum.guests.model.vm_config import VmConfig
-from kvorum.guests.qemu import block_nodes, contents, descriptors, locks
+from kvorum.guests.qemu import block_nodes, contents, descriptors, fua, locks
 from kvorum.guests.qemu.descriptors import remove_fd_set
 from kvorum.guests.qemu.disks import node_name
 from kvorum.guests.qemu.throttle import limited
@@ -206,6 +206,7 @@ async def _remove_block_nodes(plugging: Plugging, key: str) -> None:
         await remove(plugging.monitor, "blockdev-del", {"node-name": block_nodes.switch_name(disk)})
     for name in block_nodes.names(key):
         if name in nodes:
+            await fua.clean_up(plugging.monitor, name)
             await remove(plugging.monitor, "blockdev-del", {"node-name": name})
             await remove_fd_set(plugging.monitor, key, moved=name != node_name(key))
 
