@@ -19,11 +19,12 @@ from kvorum.api.declaration import Context, Identity, Peers, Services
 from kvorum.cluster.config import catch_up as config_catch_up
 from kvorum.cluster.config import local_corosync
 from kvorum.cluster.config import sync as config_sync
-from kvorum.cluster.config.adoption import MAX_IN_A_ROW
+from kvorum.cluster.config.adoption import MAX_IN_A_ROW, AutoVersionRecord
 from kvorum.cluster.config.local_corosync import LocalCorosync
 from kvorum.cluster.config.manual_edits import RUNS_KEY
+from kvorum.cluster.config.own_versions import WRITTEN_KEY
 from kvorum.cluster.config.rollback import ROLLBACK_AFTER_S, SETTLE_S, CorosyncState
-from kvorum.cluster.config.sync import STAGED_KEY, VERSION_KEY, CorosyncConfiguration
+from kvorum.cluster.config.sync import STAGED_KEY, UNLOADABLE_KEY, VERSION_KEY, CorosyncConfiguration
 from kvorum.cluster.host import Host
 from kvorum.cluster.join.create_join import Cluster, cluster_on
 from kvorum.cluster.leave import removed
@@ -572,7 +573,7 @@ async def test_a_node_that_has_missed_a_new_address_follows_the_others(
     follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     await store.write("corosync.conf", final.text)
     del store._published[VERSION_KEY]["n2"]
-    for runs in (between, final):
+    for runs in (OLD, between, final):
         await follower.apply_and_publish()
         assert (stored(store).text, local(cluster).text, stopped) == (final.text, OLD.text, [])
         store.publish_for("n2", VERSION_KEY, str(runs.config_version).encode())
@@ -581,14 +582,32 @@ async def test_a_node_that_has_missed_a_new_address_follows_the_others(
     assert (stored(store).text, local(cluster).text, stopped) == (final.text, final.text, ["restart"])
 
 
-async def test_an_address_that_no_node_runs_is_replaced(
+async def test_an_address_is_replaced_only_when_no_node_can_load_it(
     store: MemoryStore, cluster: Cluster, corosync: Corosync, stopped: list[str]
 ) -> None:
-    store.publish_for("n2", VERSION_KEY, b"5")
-    store.publish_for("n2", RUNS_KEY, Running.of(OLD).digest().encode())
+    follower, version = CorosyncConfiguration.of(cluster, Nobody(), print), READDRESSED.config_version
     await store.write("corosync.conf", READDRESSED.text)
-    await CorosyncConfiguration.of(cluster, Nobody(), print).apply_and_publish()
+    for unloadable in (version - 1, version):
+        await follower.apply_and_publish()
+        assert stored(store).text == READDRESSED.text
+        assert store.published(UNLOADABLE_KEY)["n1"] == str(version).encode()
+        store.publish_for("n2", UNLOADABLE_KEY, str(unloadable).encode())
+    await follower.apply_and_publish()
     assert stored(store).nodes == OLD.nodes and stopped == []
+
+
+async def test_a_node_follows_an_address_that_it_has_given_up_replacing(
+    store: MemoryStore, cluster: Cluster, corosync: Corosync, stopped: list[str]
+) -> None:
+    follower, version = CorosyncConfiguration.of(cluster, Nobody(), print), READDRESSED.config_version
+    await store.write("corosync.conf", READDRESSED.text)
+    store.publish_for("n2", UNLOADABLE_KEY, str(version).encode())
+    store.publish_for("n2", WRITTEN_KEY, AutoVersionRecord(version, MAX_IN_A_ROW).text())
+    await follower.apply_and_publish()
+    assert (stored(store).text, stopped) == (READDRESSED.text, [])
+    store.publish_for("n2", RUNS_KEY, Running.of(READDRESSED).digest().encode())
+    await follower.apply_and_publish()
+    assert (local(cluster).text, stopped) == (READDRESSED.text, ["restart"])
 
 
 @pytest.mark.parametrize("refused", [NEW, READDRESSED], ids=["by-corosync", "for-an-address"])
@@ -601,6 +620,7 @@ async def test_a_refused_version_is_replaced_once_the_store_takes_the_write(
     corosync.refuses = True
     store.publish_for("n2", VERSION_KEY, b"5")
     store.publish_for("n2", STAGED_KEY, b"6")
+    store.publish_for("n2", UNLOADABLE_KEY, str(refused.config_version).encode())
     await store.write("corosync.conf", refused.text)
     follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     with monkeypatch.context() as patch:
@@ -694,6 +714,7 @@ async def test_a_rollback_restores_the_running_version_and_not_the_file_on_disk(
     by_hand(cluster, corosync, MOVED.text)
     cluster.host.write_configuration(OLD.with_version(99).text)
     late = OLD.with_votes("n1", 1).with_version(OLD.config_version + steps)
+    store.publish_for("n2", UNLOADABLE_KEY, str(late.config_version).encode())
     await store.write("corosync.conf", late.text)
     follower = CorosyncConfiguration.of(cluster, Nobody(), print)
     for _ in range(5):

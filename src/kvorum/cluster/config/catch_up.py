@@ -30,7 +30,6 @@ from kvorum.cluster.links.readdress import is_temporarily_removed
 from kvorum.core.errors import KvorumError
 from kvorum.store import Store
 from kvorum.store.corosync import Configuration, DocumentError, Running
-from kvorum.store.fuse.corosync_conf import RUNNING_VERSION_KEY, parse_config_version
 
 MAX_STARTS = 6
 """The maximum number of attempts to start Corosync with a version of corosync.conf that is on trial.
@@ -99,27 +98,20 @@ class CatchingUp:
         except (KvorumError, OSError) as error:
             _logger.error("corosync.conf: %s", error)
 
-    async def follows_others_to(self, stored: Configuration) -> bool:
-        """Handle a store's version that changes an address, which this node's Corosync can't reload.
-
-        Returns whether the other nodes may have reached it by the versions in between, which this node has
-        missed. It must then not be replaced, or each side would undo the other's version in turn. Corosync is
-        restarted with it as soon as another node is known to run it.
-        """
-        store, own = self._store, await asyncio.to_thread(self._corosync.version)
+    async def follow_others_to(self, stored: Configuration) -> bool:
+        """Restart Corosync with a version that it can't reload. Returns false if no other node runs it."""
+        store = self._store
         others = [node for node in store.membership.online if node != store.node]
         digests = [store.published(RUNS_KEY).get(node, b"").decode("ascii", "replace") for node in others]
-        if Running.of(stored).digest() in digests and stored.node(store.node) and not self._is_changing():
-            _logger.warning(
-                "this node has missed a change of an address; restarting corosync with version %d",
-                stored.config_version,
-            )
-            self._local.install_config(stored)
-            await self._host.restart_corosync()
-            return True
-        # What a node publishes can arrive after the files do.
-        versions = [parse_config_version(store.published(RUNNING_VERSION_KEY).get(node)) for node in others]
-        return any(each < 0 or (own or 0) < each <= stored.config_version for each in versions)
+        if Running.of(stored).digest() not in digests or not stored.node(store.node) or self._is_changing():
+            return False
+        _logger.warning(
+            "this node has missed a change of an address; restarting corosync with version %d",
+            stored.config_version,
+        )
+        self._local.install_config(stored)
+        await self._host.restart_corosync()
+        return True
 
     def _is_cut_off(self) -> bool:
         """Returns whether this node has had no quorum for ``CUT_OFF_S`` seconds.

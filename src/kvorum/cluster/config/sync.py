@@ -45,6 +45,8 @@ from kvorum.store.fuse.corosync_conf import REFUSED, RUNNING_VERSION_KEY, parse_
 
 VERSION_KEY = RUNNING_VERSION_KEY
 STAGED_KEY = "corosync-config-staged"
+UNLOADABLE_KEY = "corosync-config-unloadable"
+"""The key under which a node publishes the store's version while ``AddressMoved`` keeps it from loading."""
 SETTLED_EVERY_S = 6 * TICK_S
 """The period while Corosync runs the store's version. An edit of the file on disk has no event."""
 TRIAL_EVERY_S = 1.0
@@ -121,7 +123,7 @@ class CorosyncConfiguration:
         """Apply the store's corosync.conf, and keep the daemon's connection to Corosync, until cancelled."""
         store, events = self._store, CorosyncEvents()
         in_store = [store.on_files(CONFIGURATION, LINK_CHANGE), store.watch_membership]
-        on = [*in_store, events.changed.watch, store.on_published(RUNS_KEY), store.on_published(REFUSED)]
+        on = [*in_store, events.changed.watch, *map(store.on_published, (RUNS_KEY, REFUSED, UNLOADABLE_KEY))]
         async with cancelled_on_exit(asyncio.create_task(events.run(in_store, self._has_cluster))):
             await Reconciler(
                 CONFIGURATION, self._step, on=on, every_s=SETTLED_EVERY_S, while_=self._has_cluster
@@ -178,13 +180,28 @@ class CorosyncConfiguration:
         try:
             staged = await asyncio.to_thread(self.stage, self._acknowledged)
         except AddressMoved as error:
-            if not await self.catching_up.follows_others_to(error.version):
-                await self._replace_refused(error.version)
+            await self._follow_or_replace(error.version)
             return
+        self._store.keep_published(UNLOADABLE_KEY, None)
         if staged is not None:
             await self._wait_until_staged(staged)
             self._local.trial_started_at = time.monotonic()  # quorum is only at risk from the reload on
         await self._reload()
+
+    async def _follow_or_replace(self, stored: Configuration) -> None:
+        """Handle a version that changes an address, which this node's Corosync can't reload.
+
+        Other nodes may have reached it by the versions in between, and what they publish about their Corosync
+        can lag behind. So it is replaced only when each of them says that it can't load this version either.
+        Otherwise, each side would undo the other's version in turn.
+        """
+        store, version = self._store, str(stored.config_version).encode()
+        if await self.catching_up.follow_others_to(stored):
+            return
+        store.keep_published(UNLOADABLE_KEY, version)
+        unloadable = store.published(UNLOADABLE_KEY)
+        if all(unloadable.get(node) == version for node in store.membership.online if node != store.node):
+            await self._replace_refused(stored)
 
     async def _publish_running(self) -> None:
         running = self._running = await asyncio.to_thread(self._corosync.running)
@@ -210,13 +227,15 @@ class CorosyncConfiguration:
         in a cluster yet, because creating or joining a cluster writes the first configuration. Raises
         ``KvorumError`` if the new configuration fails this node's checks. Corosync then keeps the old one.
         """
-        if file is None or not self._host.configuration.exists() or file.data == self._refused_text:
+        if file is None or not self._host.configuration.exists():
             return None
         old, new = self._local.effective_config(), Configuration.read(file.text)
         if old is not None and new.config_version <= old.config_version:
             return None  # ``ManualEdits`` handles a store whose version is not newer
         if old is not None and any(changed_addresses(old, new)):
             raise AddressMoved(new)
+        if file.data == self._refused_text:
+            return None
         judgement = judge(old, file.text, already_distributed=True)
         if judgement.errors:
             raise KvorumError("; ".join(judgement.errors))
