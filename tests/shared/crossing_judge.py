@@ -280,7 +280,9 @@ def lost_copies(
             continue
         if row.get("remark") in ("spare", "in-sync"):  # the primary has all its writes
             continue
-        if row["origin"] in ("job", "former-job"):  # a job that is created again continues its replica
+        # A job that is created again continues its replica, and a failed node's restore points join it.
+        joins = row["origin"] == "failover" and row["kind"] == "restore-point"
+        if joins or row["origin"] in ("job", "former-job"):
             origins = {"job", "former-job"} if row["origin"] == "job" else {"job"}
             later = [
                 e for e in after if e["node"] == node and e["origin"] in origins and e["time"] >= row["time"]

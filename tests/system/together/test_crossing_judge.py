@@ -198,6 +198,16 @@ def test_any_other_copy_stays_until_the_guest_is_started_from_it(origin: str) ->
     assert not lost_copies(guest, before, before) and not lost_copies(guest, before, [], released=["c1"])
 
 
+def test_a_restore_point_in_a_failed_nodes_disks_goes_only_for_newer_ones_of_its_job() -> None:
+    guest, newer = GUESTS[1], [copy(3), copy(2)]
+    point, last_state = (copy(1, "failover") | {"kind": kind} for kind in ("restore-point", "last-state"))
+    assert not lost_copies(guest, [point], newer)
+    assert lost_copies(guest, [last_state], newer)
+    assert lost_copies(guest, [point], [copy(3)], released=["772-0"], hosts=["n2"])
+    assert lost_copies(guest, [point], [copy(3, "former-job"), copy(2, "former-job")])
+    assert lost_copies(guest, [point], [copy(3, node="n3"), copy(2, node="n3")])
+
+
 def test_a_job_replaces_its_restore_points_only_until_it_is_deleted() -> None:
     kept = [copy(3, "former-job"), copy(2, "former-job")]
     assert not lost_copies(GUESTS[1], [copy(1)], kept)
