@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import logging
 import os
 import signal
@@ -222,20 +223,25 @@ async def test_a_guest_that_starts_frozen_waits_for_its_resume(node: Node) -> No
     assert await node.manager.require_running(100).refresh() == "running"
 
 
-@pytest.mark.parametrize("is_complete", [True, False])
+@pytest.mark.parametrize("start", ["complete", "by-the-last-release", "interrupted"])
 async def test_a_new_daemon_keeps_a_frozen_guest_only_if_its_start_was_complete(
-    node: Node, is_complete: bool
+    node: Node, monkeypatch: pytest.MonkeyPatch, start: str
 ) -> None:
     """The disks, cables and limits of an interrupted start may be unfinished."""
     await configure(node, SMALL + "freeze: 1\n")
-    if is_complete:
-        await node.manager.start(100)
-    else:
-        await (await node.manager.starter.start(node.manager.registry.config(100))).detach()
+    starter = node.manager.starter
+    if start == "interrupted":
+        monkeypatch.setattr(starter, "update_record", Mock())  # the daemon dies before its last step
+    await node.manager.start(100)
+    if start == "by-the-last-release":
+        (file,) = node.paths.run.glob("**/100.json")
+        record = json.loads(file.read_text())
+        del record["needs_setup"]
+        file.write_text(json.dumps(record))
     await node.manager.detach()
     node.rebuild()
     await attach_all(node.manager)
-    assert (node.manager.running(100) is not None) == is_complete
+    assert (node.manager.running(100) is None) == (start == "interrupted")
 
 
 async def test_all_threads_of_a_guest_follow_its_affinity(node: Node) -> None:

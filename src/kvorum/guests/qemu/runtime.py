@@ -60,6 +60,8 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
     tpm_started: int = 0
     needs_resume: bool = msgspec.field(default=False, name="standing")
     """Whether the guest must still be resumed, because an operation such as a snapshot may have paused it."""
+    needs_setup: bool = False
+    """Whether the start must still finish the disks, and apply settings such as limits."""
     needs_thaw: bool = False
     """Whether the guest's file systems must still be thawed, because an operation may have frozen them."""
     pending_unplugs: tuple[str, ...] = msgspec.field(default=(), name="leaving")
@@ -69,7 +71,7 @@ class RunRecord(msgspec.Struct, frozen=True, kw_only=True):
 
     Normally, a restarted daemon takes this status as the sign of an interrupted start. But QEMU also enters
     ``prelaunch`` when a paused guest is reset, and such a guest keeps the status when it migrates. So this
-    flag is set by a reset, by an incoming migration, and at the end of a start with ``freeze``.
+    flag is set by a reset and by an incoming migration.
     """
     cpu: str = ""
     """QEMU's ``-cpu`` argument. The record of a very old QEMU lacks it; see ``with_cpu``."""

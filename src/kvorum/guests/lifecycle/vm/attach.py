@@ -30,7 +30,8 @@ async def stop_if_half_started(manager: GuestManager, guest: RunningGuest) -> bo
     Only a QEMU that has not yet begun to run its guest is stopped. Returns whether QEMU was stopped. Call
     this only after QEMU has answered, so that ``guest.status`` is valid.
     """
-    may_wait = guest.record.prelaunch_allowed
+    is_frozen = guest.config.flag("freeze") and not guest.record.needs_setup
+    may_wait = guest.record.prelaunch_allowed or is_frozen
     half_started = guest.status == "inmigrate" or (guest.status == "prelaunch" and not may_wait)
     if guest.record.incoming or not half_started:
         return False

@@ -128,9 +128,7 @@ class VmRunner(Runner[VmConfig, RunningGuest]):
             yield
 
     async def boot(self, guest: RunningGuest, paused: bool, log_line: LogLine) -> None:
-        if guest.config.flag("freeze"):
-            self._starter.update_record(guest, msgspec.structs.replace(guest.record, prelaunch_allowed=True))
-        elif not paused:
+        if not (paused or guest.config.flag("freeze")):
             await guest.resume()
         for key in guest.lacks:
             log_line(guest.lack_warning(key))

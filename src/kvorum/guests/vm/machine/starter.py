@@ -16,6 +16,7 @@ from pathlib import Path
 from types import MappingProxyType
 from typing import TypedDict
 
+import msgspec
 import psutil
 
 from kvorum.core import node_memory
@@ -376,6 +377,7 @@ class QemuStarter:
             tpm_pid=swtpm.pid if swtpm else 0,
             tpm_started=start_time(swtpm.pid) if swtpm else 0,
             synchronous=launch.synchronous,
+            needs_setup=True,
         )
         self.files.write(record)
         try:
@@ -416,6 +418,7 @@ class QemuStarter:
         least_mib = Limits.of(config).least
         if least_mib < config.memory_mib and not incoming:
             await guest.set_balloon(least_mib)
+        self.update_record(guest, msgspec.structs.replace(guest.record, needs_setup=False))
         return guest
 
     async def _explain(self, config: VmConfig, output: str, *, booting: bool) -> str:
