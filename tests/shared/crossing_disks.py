@@ -29,6 +29,7 @@ class Disk:
 
     def mount(self) -> None:
         """Check and mount the file system, as a boot does. Its loop device ends with the mount."""
+        self._renew_image()
         # After an error and a power cut, the list of orphans can be broken, which -p refuses to mend.
         check = subprocess.run(["e2fsck", "-y", self._image], capture_output=True, text=True)
         assert check.returncode in (0, _ERRORS_CORRECTED), check
@@ -50,10 +51,11 @@ class Disk:
         finally:
             os.close(descriptor)
 
-    def renew_image(self) -> None:
-        """Replace the image by a copy, so that the next mount gets another loop device.
+    def _renew_image(self) -> None:
+        """Replace the image by a copy, so that the mount gets another loop device.
 
-        A dead node's daemon is part of this process. Its open files may keep the stopped file system alive.
+        A stopped file system outlives its ``umount`` in the open files of a dead node's daemon, which is part
+        of this process, and in each mount namespace that another test has made meanwhile.
         """
         copy = self._image.with_suffix(".new")
         _run("cp", "--sparse=always", self._image, copy)
@@ -95,8 +97,6 @@ class NodeDisks:
     def remount(self) -> None:
         """Mount what has survived a power cut."""
         self.unmount()
-        self.system.renew_image()
-        self.data.renew_image()
         self.mount()
 
 

@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import os
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from crossing_disks import NodeDisks
+from crossing_disks import Disk, NodeDisks
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="only root can mount the disks")
 SYSTEM, DATA = "n1/state/file", "n1/state/vz/file"
@@ -43,3 +44,20 @@ def test_a_failed_system_disk_refuses_writes_until_the_next_boot(disks: NodeDisk
     disks.lose_power()
     disks.remount()
     (tmp_path / SYSTEM).write_text("taken")
+
+
+def test_a_disk_boots_while_another_mount_namespace_holds_its_stopped_file_system(tmp_path: Path) -> None:
+    folder = tmp_path / "mounted"
+    disk = Disk(tmp_path / "image", folder)
+    disk.mount()
+    holding = ["unshare", "--mount", "cat"]
+    try:
+        with subprocess.Popen(holding, stdin=subprocess.PIPE, stdout=subprocess.PIPE, bufsize=0) as holder:
+            holder.stdin.write(b"\n")
+            holder.stdout.readline()
+            disk.lose_power()
+            subprocess.run(["umount", folder], check=True)
+            disk.mount()
+            (folder / "file").write_text("taken")
+    finally:
+        subprocess.run(["umount", folder], check=True)
