@@ -71,6 +71,8 @@ class RunningGuest:
         self.tpm = tpm
         """The guest's swtpm, which ends together with QEMU."""
         self.status = "prelaunch"
+        self._status_events = 0
+        """How many events have set ``status``. An event can overtake QEMU's answer to an earlier command."""
         self.on_change: Callable[[], None] = lambda: None
         self.why_frozen: Callable[[], str] = lambda: ""
         """Returns the guest's ``Gate.pause_of``."""
@@ -212,7 +214,10 @@ class RunningGuest:
 
     async def refresh(self, deadline_s: float = DEADLINE_S) -> str:
         """Ask QEMU for the status. Raises like ``Monitor.execute``."""
-        status = (await self.monitor.execute("query-status", deadline_s=deadline_s))["status"]
+        seen = None
+        while seen != self._status_events:
+            seen = self._status_events
+            status = (await self.monitor.execute("query-status", deadline_s=deadline_s))["status"]
         if status != self.status:
             self.status = status
             self.on_change()
@@ -222,7 +227,7 @@ class RunningGuest:
             devices, is_local = await self.monitor.execute("query-block"), not self.record.synchronous
             found = io_errors.from_status(self.config, devices, time.time(), is_local=is_local)
             nodes = {} if is_local else await block_nodes.query_nodes(self.monitor)
-            if self.io_error is None:
+            if self.io_error is None and seen == self._status_events:
                 # Without the event, either side of a quorum may have failed. Leaving sync finds out which.
                 self.waits_for_replica |= Part.QUORUM + found.key in nodes
                 self._record_io_error(found)
@@ -232,8 +237,10 @@ class RunningGuest:
         """Resume the guest. Raises ``GuestError`` while it waits for its synchronous replica."""
         if self.waits_for_replica:
             raise GuestError(f"VM {self.vmid} can't be resumed: {io_errors.WAITS_FOR_REPLICA}")
+        seen = self._status_events
         await self.monitor.execute("cont")
-        self.status = "running"
+        if seen == self._status_events:
+            self.status = "running"
 
     async def pause(self) -> None:
         """Pause the guest. Its memory is kept."""
@@ -310,6 +317,7 @@ class RunningGuest:
                 while event := await events.next():
                     self.on_change()
                     self._has_run |= event.name == "RESUME"
+                    self._status_events += event.name in _STATUS_EVENTS
                     match event.name:
                         case "SHUTDOWN":
                             self.end_reason = self.end_reason or str(event.data.get("reason", "shutdown"))
