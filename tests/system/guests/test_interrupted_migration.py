@@ -429,6 +429,20 @@ async def test_an_unfinished_operation_does_not_resume_a_guest_whose_memory_was_
     assert await guest.refresh() == "postmigrate"
 
 
+@pytest.mark.parametrize("needs_resume", [True, False])
+async def test_the_target_resumes_a_paused_guest_if_its_source_still_had_to(
+    world: World, needs_resume: bool
+) -> None:
+    await begin(world)
+    manager = world.nodes["n1"].manager
+    guest = manager.require_running(100)
+    await guest.pause()
+    manager.starter.update_record(guest, msgspec.structs.replace(guest.record, needs_resume=needs_resume))
+    await world.migration().run()
+    arrived = world.nodes["n2"].manager.require_running(100)
+    assert await arrived.refresh() == ("running" if needs_resume else "paused")
+
+
 @pytest.mark.parametrize("ending", ["committed", "cancelled", "moved by hand"])
 async def test_a_target_that_was_cut_off_for_long_boots_the_guest_only_after_a_commit(
     world: World, monkeypatch: pytest.MonkeyPatch, ending: str

@@ -190,7 +190,7 @@ class Outgoing:
             token=token,
             config=plain_text.readable(target_config.document.render()),
             online=guest is not None,
-            running=guest is not None and guest.status == "running",
+            running=guest is not None and (guest.status == "running" or guest.record.needs_resume),
             needs_thaw=record is not None and record.needs_thaw,
             disks=self._disks(target_config),
             bridges=config.bridges,

@@ -85,7 +85,7 @@ class Request(msgspec.Struct, frozen=True, kw_only=True):
     """The text of the guest's configuration on the source, as prepared by ``with_pending_volumes``."""
     online: bool
     running: bool = True
-    """Whether the guest is running. A paused guest stays paused at the target."""
+    """Whether the guest is running, or only an operation has paused it. Any other guest stays paused."""
     needs_thaw: bool = False
     """Whether the target must thaw the guest's file systems."""
     disks: list[DiskRequest] = []

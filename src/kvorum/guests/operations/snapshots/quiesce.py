@@ -4,7 +4,7 @@ Afterwards, the guest is resumed and its file systems are thawed, even if the op
 the guest agent does not answer, the daemon keeps trying to resume or thaw the guest for as long as QEMU runs.
 
 ``RunRecord.needs_resume`` and ``RunRecord.needs_thaw`` tell a restarted daemon what is left to do.
-A migration passes ``needs_thaw`` to the target node.
+A migration passes both duties to the target node.
 
 The two flags are independent. If a user pauses a frozen guest, the thaw waits until the guest runs again.
 """
