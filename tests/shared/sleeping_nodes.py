@@ -8,6 +8,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Callable
+from datetime import datetime
 from typing import Any
 from unittest.mock import AsyncMock
 
@@ -29,6 +30,7 @@ from kvorum.store.corosync import Configuration
 
 MAC = "02:00:5e:00:53:02"
 STEP_S = 10.0
+DAY_S = 86400
 
 
 class Home:
@@ -123,6 +125,11 @@ class Home:
         self._ahead_s += seconds
         clock.current().advance(seconds)
         await asyncio.sleep(0.1)
+
+    async def jump_to_noon(self) -> None:
+        """Go to a time of day that is hours away from a waking at night, whenever the test runs."""
+        now = datetime.fromtimestamp(time.time()).astimezone()
+        await self.jump((now.replace(hour=12, minute=0, second=0) - now).total_seconds() % DAY_S)
 
     async def live(self, seconds: float) -> None:
         """Let time pass tick by tick, so that whatever has to last before it is reported does last."""

@@ -32,7 +32,9 @@ QUIET = {"wake": "03:00", "test": 0}
 
 @pytest.fixture
 async def home(three_nodes: ThreeNodes) -> Home:
-    return Home(three_nodes)
+    home = Home(three_nodes)
+    await home.jump_to_noon()
+    return home
 
 
 async def verdict(home: Home) -> dict[str, Any]:
