@@ -443,6 +443,17 @@ async def test_the_target_resumes_a_paused_guest_if_its_source_still_had_to(
     assert await arrived.refresh() == ("running" if needs_resume else "paused")
 
 
+@pytest.mark.xfail(strict=True, reason="a user's pause does not end the retries of a failed resume")
+async def test_a_users_pause_outlasts_a_resume_that_is_still_due(world: World) -> None:
+    await begin(world)
+    manager = world.nodes["n1"].manager
+    guest = manager.require_running(100)
+    manager.starter.update_record(guest, msgspec.structs.replace(guest.record, needs_resume=True))
+    await manager.suspend(100)
+    await resume_if_left_paused(manager, guest)
+    assert await guest.refresh() == "paused"
+
+
 @pytest.mark.parametrize("ending", ["committed", "cancelled", "moved by hand"])
 async def test_a_target_that_was_cut_off_for_long_boots_the_guest_only_after_a_commit(
     world: World, monkeypatch: pytest.MonkeyPatch, ending: str

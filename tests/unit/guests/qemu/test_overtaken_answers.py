@@ -28,6 +28,7 @@ class Qemu(Monitor):
     async def execute(self, command, arguments=None, **options):
         answer = {
             "cont": {},
+            "stop": {},
             "query-status": {"status": self.status},
             "query-block": [{"qdev": "scsi0", "io-status": "failed"}],
             "query-named-block-nodes": [{"node-name": Part.QUORUM + "scsi0"}],
@@ -69,3 +70,10 @@ async def test_a_guest_that_fails_again_as_it_resumes_is_paused(guest: RunningGu
     guest.monitor.events = [("RESUME", {}), ("BLOCK_IO_ERROR", FULL), ("STOP", {})]
     await guest.resume()
     assert guest.status == "io-error"
+
+
+@pytest.mark.xfail(strict=True, reason="a pause sets the status in spite of later events")
+async def test_a_guest_that_is_released_just_after_a_pause_runs(guest: RunningGuest) -> None:
+    guest.monitor.overtaken, guest.monitor.events = "stop", [("STOP", {}), ("RESUME", {})]
+    await guest.pause()
+    assert guest.status == "running"
