@@ -137,15 +137,15 @@ class World:
         The guest may leave sync by itself, as for the removal of restore points after a migration. So only a
         comparison counts during which one session has stood in the record.
         """
-        guest = self.cluster[self.cluster.node_of(100)].service(GuestManager).require_running(100)
-        await guest.pause()
+        manager = self.cluster[self.cluster.node_of(100)].service(GuestManager)
+        await manager.suspend(100)  # waits for a restore point, which would resume the guest
         session, differences = "", []
         while not session or session != self.session:
             await until(lambda: self.session)
             session = self.session
             differences = await self.differences()
-        assert not differences
-        await guest.resume()
+        assert not differences, differences
+        await manager.resume(100)
 
     async def differences(self) -> list[str]:
         node, target, found = self.cluster.node_of(100), self.state.node, []
