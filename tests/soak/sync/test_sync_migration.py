@@ -18,9 +18,12 @@ from three_nodes import TaskFailed, until
 
 from kvorum.core.guest_errors import GuestError
 from kvorum.core.ids import VolumeId
+from kvorum.guests.lifecycle.disk_failures import DiskFailures
+from kvorum.guests.operations.migration import arrival
 from kvorum.guests.operations.migration import target as incoming
 from kvorum.guests.operations.migration.sequence import Do
 from kvorum.guests.operations.migration.source import Migration
+from kvorum.guests.qemu.guest import RunningGuest
 from kvorum.replication.copies.keeper import CopyKeeper
 from kvorum.replication.copies.point_snapshots import removal
 from kvorum.replication.records import failover
@@ -187,6 +190,30 @@ async def test_no_write_is_lost_if_the_source_dies(world: World, step: Do) -> No
     await world.in_sync(after=session)
     await world.assert_equal_disks()
     assert len(world.witness.boots) == 1 + (step is not Do.COMMIT)
+
+
+async def test_a_replica_that_fails_the_first_write_after_the_arrival_is_not_taken_for_the_local_disk(
+    world: World, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await world.start()
+    is_complete, resume = arrival.is_memory_complete, RunningGuest.resume
+
+    async def until_failed(guest: RunningGuest) -> None:
+        """A busy daemon goes on only when the write has failed."""
+        await resume(guest)
+        if guest.is_incoming:
+            await is_complete(guest)
+            await until(lambda: guest.io_error)
+            await asyncio.sleep(1.3)  # QEMU reports the device again after a second, and the quorum after two
+
+    monkeypatch.setattr(RunningGuest, "resume", until_failed)
+    async with halted_after(world, Do.COMMIT) as goes_on:
+        killing = asyncio.create_task(world.cluster["n1"].kill())
+        await asyncio.sleep(0)
+        goes_on.set()
+        await killing
+    await world.witness.sees_writes("n2")
+    assert world.cluster["n2"].service(DiskFailures).of(100) is None
 
 
 @pytest.mark.parametrize("step", [Do.MIRROR, Do.FINISH_MEMORY])

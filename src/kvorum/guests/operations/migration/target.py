@@ -468,7 +468,8 @@ class Incoming:
                 await guest.resume()  # takes effect once QEMU has loaded the memory
         if not await arrival.is_memory_complete(guest):
             raise Incomplete(f"VM {guest.vmid}: its memory was not transferred completely")
-        if session.request.running and guest.status != "running":
+        # A failed write would fail again. QEMU then names a failed replica late, and the disk gets the blame.
+        if session.request.running and guest.status not in ("running", "io-error"):
             await guest.resume()
         self._manager.starter.update_record(
             guest,
