@@ -28,7 +28,9 @@ def test_the_overview_lists_twelve_of_2000_guests_with_one_request(page: Page, s
     page.route("**/cluster/resources", add_guests)
     world.get_paths.clear()
     page.goto(server.address)
-    expect(panel).to_contain_text("192.0.2.208")
+    # While its element is missing, `expect` takes accessibility snapshots of the whole page, which can take
+    # longer than its deadline with 2000 guests in the tree. `wait_for` takes none.
+    panel.get_by_text("192.0.2.208").wait_for()
     expect(panel.get_by_role("listitem")).to_have_count(12)
     expect(panel.get_by_role("link", name="and 1988 more")).to_be_visible()
     assert [path for path in world.get_paths if re.search("/qemu/|/lxc/", path)] == []
