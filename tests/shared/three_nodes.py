@@ -36,7 +36,7 @@ import node_qemu
 import psutil
 import pytest
 from built import daemon_in
-from child_processes import children_with
+from child_processes import children_with, programs_reaped
 from fake_lvm import FakeLvm
 from guests_world import NodeView, qemu_facts
 from memory_store import MemoryStore
@@ -615,6 +615,7 @@ async def running_cluster[C: "ThreeNodes"](
             node_qemu.prefer(stack.enter_context(pytest.MonkeyPatch.context()), root)
         cluster = create(root, facts or await qemu_facts())
         patch = cluster.patch
+        await stack.enter_async_context(programs_reaped())
         stack.callback(patch.undo)
         stack.push_async_callback(_end_leftovers, asyncio.all_tasks())
         patch.setattr(watchdog_devices, "SYS", root)  # so that the test machine's watchdogs are never used
