@@ -259,19 +259,30 @@ def _first_group(pattern: str, text: str) -> str:
 
 # What is compared before and after
 
+_REPORTED = "notification-state.json"
+
 
 def files(world: World) -> dict[str, object]:
     """Returns the checksums of the files in /etc/pve.
 
-    Files are left out if an upgrade, a migration or a lock changes them.
+    Files are left out if an upgrade, a migration or a lock changes them. The reported problems stand for
+    their file, because a slow upgrade rightly adds ``versions-differ`` to it.
     """
     excluded = " ".join(
         f"! -path '{pattern}'"
-        for pattern in ("*/qemu-server/*", "*/written/*", "*/priv/lock/*", "*/version.json")
+        for pattern in ("*/qemu-server/*", "*/written/*", "*/priv/lock/*", "*/version.json", f"./{_REPORTED}")
     )
     script = f"cd /etc/pve && find . -type f ! -name '.*' {excluded} -exec sha256sum {{}} +"
     lines = world.cluster.run_ok("n1", "sh", "-c", script).splitlines()
-    return {path: checksum for checksum, path in (line.split(maxsplit=1) for line in lines)}
+    checksums = {path: checksum for checksum, path in (line.split(maxsplit=1) for line in lines)}
+    return checksums | _reported_problems(world)
+
+
+def _reported_problems(world: World) -> dict[str, object]:
+    """Returns the problems that were sent as notifications. One that is forgotten would be sent again."""
+    script = f"cd /etc/pve && if test -e {_REPORTED}; then cat {_REPORTED}; else echo {{}}; fi"
+    reported = json.loads(world.cluster.run_ok("n1", "sh", "-c", script))
+    return {f"{_REPORTED}: {key}": "reported" for key in reported.get("problem", ())}
 
 
 def configurations(world: World) -> dict[str, object]:
